@@ -1,5 +1,7 @@
 //! Simulations in virtual time, without processes, sockets or pauses. Runs with the same seed are identical.
 //!
+//! `world` runs the control loop for the suites, and `invariants` contains their shared checks. The suites are:
+//!
 //! - `gossip`: failure detection. `nodes`: node states. `roles`: promotions and demotions.
 //! - `scenarios`: services, as readable scripts.
 //! - `clusters`: whole clusters with the real agents of the nodes.

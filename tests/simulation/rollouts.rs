@@ -8,14 +8,14 @@ use std::time::Duration;
 use harness::sample;
 use model::limits::LOAD_PERIOD;
 use model::object::rollout::RolloutPhase;
-use model::object::service::{UpdateState, UpdateStatus};
 use model::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, Task};
-use model::random::{Random, SeededRandom};
+use model::random::SeededRandom;
 
 use crate::services::cluster::{ServiceWorld, serves};
 use crate::services::traffic::{SimulatedTraffic, promote};
 use crate::services::worker::TaskBehaviour;
-use crate::world::seeds;
+use crate::world::fixtures::roll_back;
+use crate::world::{RandomChoices, seeds};
 
 const REPLICAS: usize = 4;
 
@@ -41,7 +41,8 @@ fn start(seed: u64, canary: &str, keep: &str) -> ServiceWorld {
 
 /// Returns the images of the tasks that should run, and checks that these tasks serve.
 fn images(world: &ServiceWorld) -> Vec<String> {
-    let (tables, service) = (world.store.snapshot(), world.service("web"));
+    let tables = world.store.snapshot();
+    let service = world.service("web");
     let image = |task: &Arc<Task>| {
         assert!(serves(&tables, task), "{task:?}");
         service.spec_at(task.spec).unwrap().task.container.image.clone()
@@ -89,19 +90,20 @@ fn new_leader_continues_a_rollout_in_each_phase() {
 fn rollouts_converge_after_random_operations() {
     seeds(sample::rounds(10, 60), |seed| {
         let mut random = SeededRandom::new(seed, "rollouts");
-        let mut below = |limit: usize| (random.next_u64() % limit as u64) as usize;
+        let mut below = |limit: usize| random.below(limit);
         let mut world = start(seed, ["1", "50%", "100%"][below(3)], ["0s", "20s"][below(2)]);
         let traffic = SimulatedTraffic::parse(&["rate=100", "v3.errors=20"]).unwrap();
         world.limit_decisions(1 + below(8));
-        world.failing = 7;
+        world.faults.failing = 7;
         for _ in 0..30 {
             act(&mut world, &mut below);
             traffic.run(&mut world, "web", LOAD_PERIOD * below(3) as u32);
         }
-        world.failing = 0;
+        world.faults.failing = 0;
         for node in ["n0", "n1", "n2"] {
             world.edit_node(node, |node| {
-                (node.status.state, node.spec.availability) = (NodeState::Ready, NodeAvailability::Active);
+                node.status.state = NodeState::Ready;
+                node.spec.availability = NodeAvailability::Active;
             });
         }
         traffic.run(&mut world, "web", Duration::from_secs(30));
@@ -121,7 +123,8 @@ fn rollouts_converge_after_random_operations() {
 
 /// Performs one random operation or fault. The node `n0` never fails.
 fn act(world: &mut ServiceWorld, below: &mut impl FnMut(usize) -> usize) {
-    let (node, now) = (format!("n{}", 1 + below(2)), world.now);
+    let node = format!("n{}", 1 + below(2));
+    let now = world.wall();
     match below(10) {
         0 | 1 => {
             let image = ["v1", "v2", "v3", "crash"][below(4)];
@@ -131,11 +134,7 @@ fn act(world: &mut ServiceWorld, below: &mut impl FnMut(usize) -> usize) {
             let replicas = below(7) as u64;
             world.update_service("web", |spec| spec.mode = ServiceMode::Replicated { replicas });
         }
-        3 => world.edit_service("web", |service| {
-            if service.previous.is_some_and(|previous| service.restore_spec(previous, now)) {
-                service.update = Some(UpdateStatus::new(UpdateState::RollbackStarted, "", now));
-            }
-        }),
+        3 => world.edit_service("web", |service| roll_back(service, now)),
         4 => {
             promote(world, "web");
         }
@@ -151,7 +150,8 @@ fn act(world: &mut ServiceWorld, below: &mut impl FnMut(usize) -> usize) {
         7 => {
             let availability = [NodeAvailability::Active, NodeAvailability::Drain][below(2)];
             world.edit_node(&node, |node| {
-                (node.status.state, node.spec.availability) = (NodeState::Ready, availability);
+                node.status.state = NodeState::Ready;
+                node.spec.availability = availability;
             });
         }
         _ => world.new_leader(),

@@ -9,18 +9,15 @@ use api::{Proposer, admit};
 use control::services::{Ctx, Planner};
 use harness::sample;
 use model::limits::DECISION_TASKS_MAX;
-use model::object::cluster::Authority;
-use model::object::sensitive::Sensitive;
-use model::object::{AccessRole, Cluster, ClusterId};
+use model::object::AccessRole;
 use model::random::{Random, SeededRandom};
-use model::time::Timestamp;
 use serde_json::{Value, json};
 use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
-use crate::world::seeds;
+use crate::world::fixtures::new_cluster;
+use crate::world::{EPOCH, RandomChoices, seeds};
 
 const STACK: &str = "shop";
-const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
 const MANAGERS: usize = 3;
 /// Number of random steps during a deployment. The leader is killed before one of them.
 const STEPS: usize = 40;
@@ -51,8 +48,7 @@ impl DeploymentSimulation {
     fn new(seed: u64, division: Division) -> Self {
         let random = SeededRandom::new(seed, "stacks");
         let mut simulation = Self { managers: Default::default(), leader: 0, killed: None, random, division };
-        let none = || Sensitive::new(String::new());
-        let cluster = Cluster::new(ClusterId(1), Authority::new(String::new(), none(), none(), none()));
+        let cluster = new_cluster();
         let proposal = simulation.proposal(vec![ProposedChange::Cluster(ObjectWrite::create(cluster))]);
         simulation.managers[0].log.push(proposal);
         simulation.settle();
@@ -60,12 +56,8 @@ impl DeploymentSimulation {
         simulation
     }
 
-    fn below(&mut self, limit: usize) -> usize {
-        (self.random.next_u64() % limit as u64) as usize
-    }
-
     fn proposal(&mut self, changes: Vec<ProposedChange>) -> Proposal {
-        Proposal { id: self.random.next_u64() | 1, at: NOW, changes }
+        Proposal { id: self.random.next_u64() | 1, at: EPOCH, changes }
     }
 
     /// Returns the proposals that deploy this version. There are none if the cluster already has it.
@@ -75,7 +67,7 @@ impl DeploymentSimulation {
         let options = DeployOptions { prune: true, ..DeployOptions::default() };
         let tables = self.managers[self.leader].store.snapshot();
         let random = &mut self.random;
-        let context = PlanContext { role: AccessRole::Operator, author: "alice", now: NOW, random };
+        let context = PlanContext { role: AccessRole::Operator, author: "alice", now: EPOCH, random };
         let planned = stack_rules::deploy(&tables, STACK, &content, options, context);
         let (mut changes, _) = planned.expect("the stack can be deployed");
         let proposer =
@@ -95,9 +87,10 @@ impl DeploymentSimulation {
     /// Deploys this version, and kills the leader at a random moment.
     fn deploy_with_killed_leader(&mut self, version: u64) {
         let proposals = self.plan(version);
-        let (sent_at, killed_at) = (self.below(STEPS / 4), self.below(STEPS / 2));
+        let sent_at = self.random.below(STEPS / 4);
+        let killed_at = self.random.below(STEPS / 2);
         // If another manager forwards the request, it sends the proposal again after it has lost the leader.
-        let is_forwarded = self.below(2) == 0;
+        let is_forwarded = self.random.below(2) == 0;
         for step in 0..STEPS {
             if step == killed_at {
                 self.kill_leader();
@@ -132,8 +125,8 @@ impl DeploymentSimulation {
 
     /// Performs a random step of a random manager, if possible.
     fn step(&mut self) {
-        let manager = self.below(MANAGERS);
-        let action = self.below(3);
+        let manager = self.random.below(MANAGERS);
+        let action = self.random.below(3);
         if self.killed == Some(manager) {
             return;
         }
@@ -173,7 +166,7 @@ impl DeploymentSimulation {
             return false;
         }
         let tables = leader.store.snapshot();
-        let mut context = Ctx { now: NOW, random: &mut self.random, tasks_max: DECISION_TASKS_MAX };
+        let mut context = Ctx { now: EPOCH, random: &mut self.random, tasks_max: DECISION_TASKS_MAX };
         let decision = Planner::new(&tables).decide(&tables, &mut context);
         let proposals: Vec<_> =
             decision.proposals.into_iter().map(|changes| self.proposal(changes)).collect();

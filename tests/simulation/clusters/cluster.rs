@@ -5,62 +5,43 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::topic::ControlEvent;
-use model::limits::DECISION_TASKS_MAX;
-use model::object::cluster::Authority;
-use model::object::sensitive::Sensitive;
+use control::topic::{ControlEvent, SessionId};
 use model::object::{
-    Cluster, ClusterId, LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState,
-    Version,
+    LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState, Version,
 };
 use model::random::{Random, SeededRandom};
-use model::time::Timestamp;
-use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use model::wire::assignment::TaskReport;
+use store::{ObjectWrite, ProposedChange, Tables};
 use traffic::table::MeshTable;
 
-use super::leader::ClusterLeadership;
 use super::link::SimulatedLink;
 use super::machine::SimulatedMachine;
-use super::planted::PlantedBug;
 use super::rules::ClusterInvariants;
 use crate::invariants::nothing_is_lost::ActualNodeTasks;
 use crate::invariants::payloads_stay_close::NodePayloads;
+use crate::world::fixtures::{LEADER, new_cluster, peer};
+use crate::world::{EPOCH, PlantedBug, Simulation, World, WriteLatency};
 
 pub const NODES: u128 = 5;
 /// Duration of one step of the simulation.
 const TICK: Duration = Duration::from_millis(50);
-const EPOCH: Timestamp = Timestamp(1_800_000_000_000_000_000);
 /// Time until gossip detects a failed node.
 const GOSSIP_LAG: Duration = Duration::from_millis(1_200);
 
-/// Frequency of failures of proposals and messages.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct FailureRates {
-    /// Interval of failing proposals: with 4, one of four proposals or its response is lost. 0 disables failures.
-    pub proposals: u64,
-    /// Interval of duplicate messages: with 10, one of ten messages is delivered twice. 0 disables duplicates.
-    pub doubled: u64,
-}
-
 pub struct SimulatedCluster {
-    pub store: ClusterStore,
-    pub now: Duration,
+    pub world: World,
     pub machines: BTreeMap<NodeId, SimulatedMachine>,
     pub links: BTreeMap<NodeId, SimulatedLink>,
-    pub unkind: FailureRates,
-    /// Maximum number of tasks per decision. With a low value, decisions are divided into several parts.
-    pub decided_max: usize,
+    /// Interval of duplicate messages: with 10, one of ten messages is delivered twice. 0 disables duplicates.
+    pub doubled: u64,
     /// Log of all events, for error messages and for comparing runs.
     pub trace: Vec<String>,
     /// Description of the first violated invariant.
     pub broken: Option<String>,
-    pub(super) leader: Option<ClusterLeadership>,
+    /// Reports that the leader has not acknowledged yet, by session and number.
+    pub(super) reports: BTreeMap<(SessionId, u64), Vec<TaskReport>>,
     pub(super) next_leader_at: Duration,
-    pub(super) random: SeededRandom,
-    pub(super) ids: SeededRandom,
     pub(super) rules: ClusterInvariants,
-    pub(super) tamper: PlantedBug,
-    index: u64,
     pub(super) sessions: u64,
     /// Newest version of the store whose changes were passed to the sessions.
     pub(super) followed: Version,
@@ -69,28 +50,24 @@ pub struct SimulatedCluster {
 impl SimulatedCluster {
     pub fn new(seed: u64, tamper: PlantedBug) -> Self {
         let mut random = SeededRandom::new(seed, "cluster");
+        let mut world = World::new(seed, "ids");
+        world.random = SeededRandom::new(random.next_u64(), "network");
+        world.latency = WriteLatency::Long;
+        world.bug = tamper;
         let mut cluster = Self {
-            store: ClusterStore::new(),
-            now: Duration::ZERO,
+            world,
             machines: BTreeMap::new(),
             links: BTreeMap::new(),
-            unkind: FailureRates::default(),
-            decided_max: DECISION_TASKS_MAX,
+            doubled: 0,
             trace: Vec::new(),
             broken: None,
-            leader: None,
+            reports: BTreeMap::new(),
             next_leader_at: Duration::ZERO,
-            ids: SeededRandom::new(seed, "ids"),
             rules: ClusterInvariants::default(),
-            tamper,
-            index: 0,
             sessions: 0,
             followed: Version::default(),
-            random: SeededRandom::new(random.next_u64(), "network"),
         };
-        let secret = || Sensitive::new(String::new());
-        let mut object =
-            Cluster::new(ClusterId(1), Authority::new(String::new(), secret(), secret(), secret()));
+        let mut object = new_cluster();
         object.spec.liveness = LivenessPreset::Local;
         cluster.write(vec![ProposedChange::Cluster(ObjectWrite::create(object))]);
         for number in 1..=NODES {
@@ -103,35 +80,32 @@ impl SimulatedCluster {
         cluster
     }
 
-    pub fn wall(&self) -> Timestamp {
-        EPOCH.plus(self.now)
-    }
-
-    pub fn below(&mut self, limit: u64) -> u64 {
-        self.random.next_u64() % limit
-    }
-
     /// Runs the cluster for this duration, or until an invariant is violated.
     pub fn run(&mut self, duration: Duration) {
-        let until = self.now + duration;
-        while self.now < until && self.broken.is_none() {
-            self.now += TICK;
+        let until = self.world.elapsed() + duration;
+        while self.world.elapsed() < until && self.broken.is_none() {
+            self.world.advance(TICK);
             self.tick();
         }
     }
 
     fn tick(&mut self) {
         let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
-        self.machines.values_mut().for_each(|machine| machine.advance(self.now));
-        if self.leader.is_none() && self.now >= self.next_leader_at {
-            self.elect_leader();
+        self.machines.values_mut().for_each(|machine| machine.advance(self.world.elapsed()));
+        if self.world.leader().is_none() && self.world.elapsed() >= self.next_leader_at {
+            self.note("new leader");
+            self.world.elect(peer(LEADER));
         }
         for node in &nodes {
             self.connect(*node);
             self.receive_from_node(*node);
             self.update_gossip(*node);
         }
-        self.lead();
+        if self.world.leader().is_some()
+            && let Err(error) = self.run_leader(LEADER)
+        {
+            self.broken.get_or_insert(error);
+        }
         self.follow();
         for node in nodes {
             self.send_to_node(node);
@@ -143,21 +117,19 @@ impl SimulatedCluster {
     }
 
     pub fn note(&mut self, what: impl std::fmt::Display) {
-        self.trace.push(format!("{:>7} {what}", self.now.as_millis()));
+        self.trace.push(format!("{:>7} {what}", self.world.elapsed().as_millis()));
     }
 
     /// Writes changes to the store, like an entry of the Raft log.
     pub fn write(&mut self, changes: Vec<ProposedChange>) -> bool {
-        let now = self.store.snapshot();
+        let now = self.world.store.snapshot();
         self.write_decided(&now, changes)
     }
 
     /// Writes changes that were decided on the basis of `decided_on`. The store may have changed since then.
     pub(super) fn write_decided(&mut self, decided_on: &Tables, changes: Vec<ProposedChange>) -> bool {
-        self.index += 1;
-        let before = self.store.snapshot();
-        let proposal = Proposal { id: self.index, at: self.wall(), changes: changes.clone() };
-        let outcome = self.store.apply(self.index, proposal);
+        let before = self.world.store.snapshot();
+        let outcome = self.world.commit(changes.clone());
         for change in &changes {
             self.note(format_args!(
                 "{} {}",
@@ -166,7 +138,7 @@ impl SimulatedCluster {
             ));
         }
         if outcome.is_ok() && self.broken.is_none() {
-            let after = self.store.snapshot();
+            let after = self.world.store.snapshot();
             self.broken = self.rules.check(decided_on, &before, &after, &changes).err();
         }
         outcome.is_ok()
@@ -176,9 +148,10 @@ impl SimulatedCluster {
     fn update_gossip(&mut self, node: NodeId) {
         let link = self.links.get_mut(&node).expect("every node has a link");
         let reachable = self.machines[&node].is_up() && !link.is_cut;
-        let is_down = !reachable && link.heard_at.is_none_or(|heard| self.now > heard + GOSSIP_LAG);
+        let is_down =
+            !reachable && link.heard_at.is_none_or(|heard| self.world.elapsed() > heard + GOSSIP_LAG);
         if std::mem::replace(&mut link.is_down, is_down) != is_down {
-            self.notify_leader(ControlEvent::GossipChanged(node));
+            self.world.notify(ControlEvent::GossipChanged(node));
         }
     }
 
@@ -215,7 +188,8 @@ fn node(id: NodeId) -> Node {
 
 /// Returns the description that a node sends when it opens a session.
 pub fn description(id: NodeId) -> NodeDescription {
-    let (hostname, runtimes) = (format!("n{}", id.0), vec!["fake".into()]);
+    let hostname = format!("n{}", id.0);
+    let runtimes = vec!["fake".into()];
     let mut description = NodeDescription { hostname, runtimes, ..NodeDescription::default() };
     description.resources.nano_cpus = 8_000_000_000;
     description.resources.memory_bytes = 16 << 30;
@@ -258,7 +232,8 @@ fn brief(change: &ProposedChange) -> String {
         }),
         ProposedChange::Task(change) => write(change, |task| {
             let node = task.node.map_or(0, |node| node.0);
-            let (state, desired) = (task.status.state, task.desired);
+            let state = task.status.state;
+            let desired = task.desired;
             format!(
                 "task {} of {} slot {} spec {} on {node}: {state}, desired {desired}",
                 task.id,

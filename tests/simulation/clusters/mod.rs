@@ -7,8 +7,9 @@
 //! gossip, and Raft. Proposals are written late, lost, or written but reported as lost, in the order of a Raft log.
 //!
 //! - `machine`: agent, container runtime and disk of a node. `link`: its session with the leader.
-//! - `cluster`: runs all parts step by step. `writes`: runs the control loop and writes its proposals.
-//! - `story`: random operations and faults. `planted`: wrong decisions that the invariants must detect.
+//! - `cluster`: runs all parts step by step. `sessions`: their messages. `leader`: connects them to the `World`.
+//! - `tests` runs a `story` of random faults and `operations` of users.
+//! - `rules`: the invariants. `planted`: wrong decisions that the invariants must detect.
 
 pub mod cluster;
 mod leader;

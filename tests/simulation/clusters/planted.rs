@@ -5,13 +5,6 @@ use std::sync::Arc;
 use model::object::{Task, TaskId, TaskState};
 use store::{ObjectWrite, ProposedChange, Tables};
 
-/// Modifies the changes that a leader has proposed.
-pub type PlantedBug = fn(&Tables, Vec<ProposedChange>) -> Vec<ProposedChange>;
-
-pub fn nothing(_: &Tables, changes: Vec<ProposedChange>) -> Vec<ProposedChange> {
-    changes
-}
-
 /// Creates every new task twice.
 pub fn tasks_come_twice(_: &Tables, changes: Vec<ProposedChange>) -> Vec<ProposedChange> {
     let doubles: Vec<ProposedChange> =

@@ -10,20 +10,21 @@ use server::dispatch::{affected, mesh};
 
 use super::cluster::{SimulatedCluster, description};
 use super::link::{MessageToLeader, MessageToNode, SimulatedClusterSession};
-use crate::world::control::peer;
+use crate::world::RandomChoices;
+use crate::world::fixtures::LEADER;
 
 impl SimulatedCluster {
     /// Breaks the session of a node. Some of the pending messages still arrive.
     pub fn break_link(&mut self, node: NodeId) {
-        let pause = Duration::from_millis(100 + self.below(900));
+        let pause = Duration::from_millis(100 + self.world.random.below(900) as u64);
         let link = self.links.get_mut(&node).expect("every node has a link");
         let session = link.session.as_ref().map(|session| session.number);
-        let (up, down) = link.close(self.now, pause, &mut self.random);
+        let (up, down) = link.close(self.world.elapsed(), pause, &mut self.world.random);
         for message in up {
             self.handle_node_message(node, session.unwrap_or_default(), message);
         }
         if session.is_some() {
-            self.notify_leader(ControlEvent::Session(SessionEvent::Closed(node)));
+            self.world.notify(ControlEvent::Session(SessionEvent::Closed(node)));
         }
         for message in down {
             self.deliver(node, message);
@@ -31,24 +32,23 @@ impl SimulatedCluster {
     }
 
     pub(super) fn connect(&mut self, node: NodeId) {
-        let (leads, is_up) = (self.leader.is_some(), self.machines[&node].is_up());
+        let leads = self.world.leader().is_some();
+        let is_up = self.machines[&node].is_up();
         let link = self.links.get_mut(&node).expect("every node has a link");
         let may = leads && is_up && !link.is_cut;
         if link.session.is_some() && !may {
             return self.break_link(node);
         }
-        if may && link.session.is_none() && self.now >= link.retry_at {
+        if may && link.session.is_none() && self.world.elapsed() >= link.retry_at {
             self.sessions += 1;
             link.open(self.sessions);
             self.machines[&node].with_agent(|agent| agent.session_opened());
             self.note(format_args!("node {} opened a session", node.0));
-            let (description, addr) = (Box::new(description(node)), peer(node).addr.to_string());
-            self.notify_leader(ControlEvent::Session(SessionEvent::Described { node, description, addr }));
-            self.notify_leader(ControlEvent::Session(SessionEvent::Opened(node)));
+            self.world.open_session(LEADER, node, description(node));
         }
         let link = self.links.get_mut(&node).expect("every node has a link");
         if may && link.session.is_some() {
-            link.heard_at = Some(self.now);
+            link.heard_at = Some(self.world.elapsed());
         }
     }
 
@@ -59,19 +59,20 @@ impl SimulatedCluster {
         let machine = &self.machines[&node];
         if let Some((number, reports)) = machine.with_agent(|agent| agent.take_reports()).flatten() {
             session.up.send(
-                self.now,
+                self.world.elapsed(),
                 MessageToLeader::Reports { number, reports },
-                &mut self.random,
-                self.unkind.doubled,
+                &mut self.world.random,
+                self.doubled,
             );
         }
-        if session.is_lost && self.now >= session.may_ask_at {
-            (session.is_lost, session.may_ask_at) = (false, self.now + RESYNC_PAUSE);
-            session.up.send(self.now, MessageToLeader::Resync, &mut self.random, 0);
+        if session.is_lost && self.world.elapsed() >= session.may_ask_at {
+            session.is_lost = false;
+            session.may_ask_at = self.world.elapsed() + RESYNC_PAUSE;
+            session.up.send(self.world.elapsed(), MessageToLeader::Resync, &mut self.world.random, 0);
         }
         let number = session.number;
         let mut arrived = Vec::new();
-        while let Some(message) = session.up.arrived(self.now) {
+        while let Some(message) = session.up.arrived(self.world.elapsed()) {
             arrived.push(message);
         }
         for message in arrived {
@@ -89,11 +90,13 @@ impl SimulatedCluster {
             MessageToLeader::Resync => format!("node {} requests all assignments", node.0),
         };
         self.note(text);
-        match (message, &mut self.leader) {
-            (MessageToLeader::Reports { number, reports }, Some(leader)) => {
+        match (message, self.world.leader()) {
+            (MessageToLeader::Reports { number, reports }, Some(_)) => {
                 let ended = reports.iter().filter(|report| report.status.state.is_final());
                 self.rules.ended.extend(ended.map(|report| report.task));
-                leader.receive_reports(SessionId { node, session }, number, reports);
+                let from = SessionId { node, session };
+                self.reports.insert((from, number), reports.clone());
+                self.world.notify(ControlEvent::Session(SessionEvent::Reports { from, number, reports }));
             }
             (MessageToLeader::Resync, Some(_)) => {
                 if let Some(open) = self.links.get_mut(&node).and_then(|link| link.session.as_mut()) {
@@ -106,8 +109,8 @@ impl SimulatedCluster {
 
     /// Marks the sessions whose assignments may have changed, like `manager::dispatch::follow`.
     pub(super) fn follow(&mut self) {
-        let tables = self.store.snapshot();
-        let (changes, version) = match self.store.feed().changes_after(self.followed) {
+        let tables = self.world.store.snapshot();
+        let (changes, version) = match self.world.store.feed().changes_after(self.followed) {
             Ok(fed) => fed,
             Err(error) => {
                 self.broken.get_or_insert(error.to_string());
@@ -136,7 +139,7 @@ impl SimulatedCluster {
     pub(super) fn send_to_node(&mut self, node: NodeId) {
         let link = self.links.get_mut(&node).expect("every node has a link");
         let Some(session) = &mut link.session else { return };
-        let tables = self.store.snapshot();
+        let tables = self.world.store.snapshot();
         let look = std::mem::take(&mut session.look);
         let updates = if std::mem::take(&mut session.resync) {
             session.sent.resync(&tables, node)
@@ -145,14 +148,14 @@ impl SimulatedCluster {
         };
         for update in updates {
             session.down.send(
-                self.now,
+                self.world.elapsed(),
                 MessageToNode::Assignments(Box::new(update)),
-                &mut self.random,
-                self.unkind.doubled,
+                &mut self.world.random,
+                self.doubled,
             );
         }
         let mut arrived = Vec::new();
-        while let Some(message) = session.down.arrived(self.now) {
+        while let Some(message) = session.down.arrived(self.world.elapsed()) {
             arrived.push(message);
         }
         for message in arrived {

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use model::limits::DECISION_TASKS_MAX;
 use model::object::{NodeAvailability, NodeId, ServiceId, TaskState};
-use model::random::{Random, SeededRandom};
+use model::random::SeededRandom;
 
-use super::cluster::{FailureRates, NODES, SimulatedCluster};
+use super::cluster::{NODES, SimulatedCluster};
 use super::operations::{GOOD, owned};
-use super::planted::PlantedBug;
 use crate::invariants::{nothing_is_lost, payloads_stay_close, the_mesh_is_known};
+use crate::world::{PlantedBug, ProposalFaults, RandomChoices};
 
 const ACTS: usize = 40;
 /// Maximum time until the cluster must have recovered after all faults have ended.
@@ -29,9 +29,11 @@ pub fn run_story(seed: u64, tamper: PlantedBug) -> Result<Vec<String>, String> {
     let cluster = SimulatedCluster::new(seed, tamper);
     let mut story =
         ClusterStory { cluster, random: SeededRandom::new(seed, "story"), services: Vec::new(), named: 0 };
-    story.cluster.unkind.proposals = [0, 4, 12, 40][(seed % 4) as usize];
-    story.cluster.unkind.doubled = [0, 0, 10, 40][(seed / 4 % 4) as usize];
-    story.cluster.decided_max = [DECISION_TASKS_MAX, 1, DECISION_TASKS_MAX, 3, 7][(seed % 5) as usize];
+    story.cluster.world.faults.written_anyway = 2;
+    story.cluster.world.faults.failing = [0, 4, 12, 40][(seed % 4) as usize];
+    story.cluster.doubled = [0, 0, 10, 40][(seed / 4 % 4) as usize];
+    story.cluster.world.settings.tasks_max =
+        [DECISION_TASKS_MAX, 1, DECISION_TASKS_MAX, 3, 7][(seed % 5) as usize];
     story.make_payloads();
     story.make_network();
     for _ in 0..ACTS {
@@ -45,28 +47,23 @@ pub fn run_story(seed: u64, tamper: PlantedBug) -> Result<Vec<String>, String> {
 }
 
 impl ClusterStory {
-    pub(super) fn below(&mut self, limit: usize) -> usize {
-        (self.random.next_u64() % limit as u64) as usize
-    }
-
-    pub(super) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.below(from.len())]
-    }
-
     /// Performs one random operation or fault, and runs the cluster for a random time.
     fn act(&mut self) {
-        let node = NodeId(self.below(NODES as usize) as u128 + 1);
-        match self.below(21) {
+        let node = NodeId(self.random.below(NODES as usize) as u128 + 1);
+        match self.random.below(21) {
             0..=3 if self.services.len() < 5 => self.create(),
             0..=6 => self.change(),
             7 => self.roll_back(),
             8 => {
-                let to =
-                    self.pick(&[NodeAvailability::Active, NodeAvailability::Pause, NodeAvailability::Drain]);
+                let to = self.random.pick(&[
+                    NodeAvailability::Active,
+                    NodeAvailability::Pause,
+                    NodeAvailability::Drain,
+                ]);
                 self.edit_node(node, |node| node.spec.availability = to);
             }
             9 => {
-                let zone = self.pick(&["a", "b"]);
+                let zone = self.random.pick(&["a", "b"]);
                 self.edit_node(node, |node| drop(node.spec.labels.insert("zone".into(), zone.into())));
             }
             10 => self.remove_or_spread(),
@@ -78,24 +75,25 @@ impl ClusterStory {
                 self.cluster.break_link(node);
             }
             17 => {
-                let gap = Duration::from_millis(self.pick(&[0, 500, 3_000]));
+                let gap = Duration::from_millis(self.random.pick(&[0, 500, 3_000]));
                 self.cluster.lose_leader(gap);
             }
             18 => self.kill_task(),
             19 => self.rotate(),
             _ => {
-                let away = self.below(3) == 0;
+                let away = self.random.below(3) == 0;
                 self.cluster.note(format_args!("container runtime of node {} unavailable: {away}", node.0));
                 self.cluster.machines[&node].engine.set_away(away);
             }
         }
-        let pause = Duration::from_millis(self.pick(&[50, 200, 1_000, 1_000, 3_000, 6_000]));
+        let pause = Duration::from_millis(self.random.pick(&[50, 200, 1_000, 1_000, 3_000, 6_000]));
         self.cluster.run(pause);
     }
 
     fn hurt_machine(&mut self, node: NodeId) {
-        let (how, torn) = (self.below(4), self.below(60) as u64);
-        let now = self.cluster.now;
+        let how = self.random.below(4);
+        let torn = self.random.below(60) as u64;
+        let now = self.cluster.world.elapsed();
         self.cluster.note(format_args!("node {}: fault {how}", node.0));
         let machine = self.cluster.machines.get_mut(&node).expect("the machine exists");
         match how {
@@ -106,15 +104,15 @@ impl ClusterStory {
                 machine.lose_disk();
             }
         }
-        if self.below(2) == 0 {
-            let away = Duration::from_millis(self.pick(&[50, 400, 5_000]));
+        if self.random.below(2) == 0 {
+            let away = Duration::from_millis(self.random.pick(&[50, 400, 5_000]));
             self.cluster.run(away);
             self.start_machine(node);
         }
     }
 
     fn start_machine(&mut self, node: NodeId) {
-        let now = self.cluster.now;
+        let now = self.cluster.world.elapsed();
         let machine = self.cluster.machines.get_mut(&node).expect("the machine exists");
         if !machine.is_up() {
             machine.start(now);
@@ -130,11 +128,11 @@ impl ClusterStory {
     }
 
     fn kill_task(&mut self) {
-        let tables = self.cluster.store.snapshot();
+        let tables = self.cluster.world.store.snapshot();
         let running: Vec<_> =
             tables.tasks.iter().filter(|task| task.status.state == TaskState::Running).collect();
         if !running.is_empty() {
-            let task = running[self.below(running.len())];
+            let task = running[self.random.below(running.len())];
             self.cluster.note(format_args!("task {} killed", task.id));
             let machine = task.node.and_then(|node| self.cluster.machines.get(&node));
             machine.into_iter().for_each(|machine| machine.end(task.id, 137));
@@ -143,7 +141,8 @@ impl ClusterStory {
 
     /// Ends all faults, and changes all services so that their tasks can run.
     fn mend(&mut self) {
-        self.cluster.unkind = FailureRates::default();
+        self.cluster.world.faults = ProposalFaults::default();
+        self.cluster.doubled = 0;
         self.cluster.note("all faults repaired");
         let nodes: Vec<NodeId> = self.cluster.machines.keys().copied().collect();
         for node in nodes {
@@ -168,15 +167,15 @@ impl ClusterStory {
     }
 
     fn expect_well(mut self) -> Result<Vec<String>, String> {
-        let until = self.cluster.now + MEND_TIME_MAX;
+        let until = self.cluster.world.elapsed() + MEND_TIME_MAX;
         let mut well_since = None;
         loop {
             self.cluster.run(Duration::from_secs(1));
             if self.cluster.broken.is_some() {
                 return Err(self.failure());
             }
-            let now = self.cluster.now;
-            let tables = self.cluster.store.snapshot();
+            let now = self.cluster.world.elapsed();
+            let tables = self.cluster.world.store.snapshot();
             let is_well = nothing_is_lost::check(&tables, self.services.len(), &self.cluster.truths());
             let has_files = || {
                 let mut holdings = self.cluster.holdings().into_iter();
@@ -205,6 +204,6 @@ impl ClusterStory {
         let shown = std::env::var("SWARM_SIM_TRACE").ok().and_then(|lines| lines.parse().ok()).unwrap_or(60);
         let last = trace[trace.len().saturating_sub(shown)..].join("\n");
         let broken = self.cluster.broken.clone().unwrap_or_default();
-        format!("{last}\nat {} ms: {broken}", self.cluster.now.as_millis())
+        format!("{last}\nat {} ms: {broken}", self.cluster.world.elapsed().as_millis())
     }
 }

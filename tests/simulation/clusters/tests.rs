@@ -8,9 +8,9 @@
 
 use harness::sample;
 
-use super::planted::{self, PlantedBug};
+use super::planted;
 use super::story::run_story;
-use crate::world::seeds;
+use crate::world::{PlantedBug, no_bug, seeds};
 
 /// Number of seeds of which at least one must reveal a planted bug.
 const PLANTED_SEEDS: u64 = 100;
@@ -18,7 +18,7 @@ const PLANTED_SEEDS: u64 = 100;
 #[test]
 fn services_recover_from_random_faults() {
     seeds(sample::rounds(15, 60), |seed| {
-        if let Err(failure) = run_story(seed, planted::nothing) {
+        if let Err(failure) = run_story(seed, no_bug) {
             panic!("{failure}");
         }
     });
@@ -26,10 +26,10 @@ fn services_recover_from_random_faults() {
 
 #[test]
 fn runs_with_the_same_seed_are_identical() {
-    let run =
-        |seed| run_story(seed, planted::nothing).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+    let run = |seed| run_story(seed, no_bug).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
     for seed in sample::sample_of([2, 11, 14], 1) {
-        let (one, other) = (run(seed), run(seed));
+        let one = run(seed);
+        let other = run(seed);
         if let Some((one, other)) = one.iter().zip(&other).find(|(one, other)| one != other) {
             panic!("seed {seed}: first run\n{one}\nsecond run\n{other}");
         }

@@ -12,9 +12,9 @@ use model::object::sensitive::Sensitive;
 use model::random::{Random, SeededRandom};
 use model::time::Timestamp;
 
-use super::{create_cluster, one_in, spec};
+use super::{create_cluster, spec};
 use crate::services::cluster::ServiceWorld;
-use crate::world::seeds;
+use crate::world::{RandomChoices, seeds};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const VALID_TIME: Duration = Duration::from_secs(9 * 24 * 3600);
@@ -33,10 +33,11 @@ impl SimulatedAuthority {
     fn respond(&mut self, world: &ServiceWorld, effect: ControlEffect) -> EffectEvent {
         match effect {
             ControlEffect::StartOrder(request) => {
-                let (domain, token) = (request.domain, self.random.next_u64().to_string());
+                let domain = request.domain;
+                let token = self.random.next_u64().to_string();
                 let times = self.orders.entry(domain.clone()).or_default();
-                times.retain(|at| world.now.since(*at) < HOUR);
-                times.push(world.now);
+                times.retain(|at| world.wall().since(*at) < HOUR);
+                times.push(world.wall());
                 assert!(times.len() <= ORDERS_PER_HOUR_MAX, "too many orders for {domain}");
                 let challenge = DomainChallenge { key_authorization: token.clone(), token };
                 self.challenges.insert(domain.clone(), challenge.clone());
@@ -48,10 +49,10 @@ impl SimulatedAuthority {
                 let issued = IssuedCertificate {
                     pem: Sensitive::new(domain.clone()),
                     directory: String::new(),
-                    renew_at: world.now.plus(VALID_TIME / 3 * 2),
-                    expires_at: world.now.plus(VALID_TIME),
+                    renew_at: world.wall().plus(VALID_TIME / 3 * 2),
+                    expires_at: world.wall().plus(VALID_TIME),
                 };
-                let fails = domain == "bad" || one_in(&mut self.random, 4);
+                let fails = domain == "bad" || self.random.one_in(4);
                 EffectEvent::OrderEnded { domain, result: if fails { Err("no".into()) } else { Ok(issued) } }
             }
             ControlEffect::QueryRenewal { domain, issued, .. } => {
@@ -74,21 +75,22 @@ fn certificates_never_expire() {
         let random = SeededRandom::new(seed, "authority");
         let mut authority =
             SimulatedAuthority { random, orders: BTreeMap::new(), challenges: BTreeMap::new() };
-        let (first_checked, end) = (world.now.plus(HOUR * 48), world.now.plus(VALID_TIME * 3));
-        world.failing = 5;
-        while world.now < end {
+        let first_checked = world.wall().plus(HOUR * 48);
+        let end = world.wall().plus(VALID_TIME * 3);
+        world.faults.failing = 5;
+        while world.wall() < end {
             world.run_until_effect(VALID_TIME);
             for effect in std::mem::take(&mut world.effects) {
                 let event = authority.respond(&world, effect);
                 world.report(event);
             }
-            if one_in(&mut authority.random, 10) {
+            if authority.random.one_in(10) {
                 world.new_leader();
             }
-            let routes = domains::status(&world.store.snapshot(), world.now).routes;
-            for route in routes.iter().filter(|route| route.host != "bad" && world.now > first_checked) {
-                assert!(route.expires_at > world.now.to_rfc3339(), "{route:?}");
-                let is_recent = route.expires_at > world.now.plus(VALID_TIME / 2).to_rfc3339();
+            let routes = domains::status(&world.store.snapshot(), world.wall()).routes;
+            for route in routes.iter().filter(|route| route.host != "bad" && world.wall() > first_checked) {
+                assert!(route.expires_at > world.wall().to_rfc3339(), "{route:?}");
+                let is_recent = route.expires_at > world.wall().plus(VALID_TIME / 2).to_rfc3339();
                 assert!(is_recent || route.host != "a", "not renewed early: {route:?}");
             }
         }

@@ -11,9 +11,9 @@ use model::time::Monotonic;
 use model::wire::lease::{LEASE_REQUEST_WAIT, LEASE_TIME, LeaseAction, LeaseRequest};
 use store::Tables;
 
-use super::{one_in, spec};
+use super::spec;
 use crate::services::cluster::ServiceWorld;
-use crate::world::seeds;
+use crate::world::{RandomChoices, seeds};
 
 struct SimulatedWriter {
     task: TaskId,
@@ -29,7 +29,9 @@ fn shared_storage_never_has_two_writers() {
     let tables = cluster();
     seeds(sample::rounds(10, 100), |seed| {
         let mut random = SeededRandom::new(seed, "leases");
-        let (mut leases, mut term, never) = (LeaseTable::default(), 1, Monotonic::default());
+        let mut leases = LeaseTable::default();
+        let mut term = 1;
+        let never = Monotonic::default();
         let writer = |(task, node)| SimulatedWriter {
             task,
             node,
@@ -41,10 +43,10 @@ fn shared_storage_never_has_two_writers() {
             tables.tasks.iter().map(|task| (task.id, task.node.unwrap())).map(writer).collect();
         for second in 1..5_000 {
             let now = Monotonic(Duration::from_secs(second));
-            term += u64::from(one_in(&mut random, 100));
+            term += u64::from(random.one_in(100));
             leases.lead(term, now);
             let writer = &mut writers[random.next_u64() as usize % 3];
-            if one_in(&mut random, 50) {
+            if random.one_in(50) {
                 writer.cut_off_until = now.plus(Duration::from_secs(random.next_u64() % 60));
             }
             // The request was sent up to `LEASE_REQUEST_WAIT` ago, and the lease counts from this time.

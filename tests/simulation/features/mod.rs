@@ -7,13 +7,11 @@ mod leases;
 mod scaling;
 mod volume_jobs;
 
-use model::object::cluster::Authority;
-use model::object::sensitive::Sensitive;
-use model::object::{Cluster, ClusterId, ServiceSpec};
-use model::random::{Random, SeededRandom};
+use model::object::{Cluster, ServiceSpec};
 use store::{ObjectWrite, ProposedChange};
 
 use crate::services::cluster::ServiceWorld;
+use crate::world::fixtures::new_cluster;
 
 /// Returns a spec with labels whose names omit `swarm.`.
 fn spec(name: &str, labels: &[(&str, &str)]) -> ServiceSpec {
@@ -24,12 +22,7 @@ fn spec(name: &str, labels: &[(&str, &str)]) -> ServiceSpec {
 }
 
 fn create_cluster(world: &mut ServiceWorld, edit: impl FnOnce(&mut Cluster)) {
-    let secret = || Sensitive::new(String::new());
-    let mut cluster = Cluster::new(ClusterId(1), Authority::new(String::new(), secret(), secret(), secret()));
+    let mut cluster = new_cluster();
     edit(&mut cluster);
     world.write(vec![ProposedChange::Cluster(ObjectWrite::create(cluster))]).unwrap();
-}
-
-fn one_in(random: &mut SeededRandom, cases: u64) -> bool {
-    random.next_u64().is_multiple_of(cases)
 }

@@ -9,9 +9,9 @@ use model::object::scaling::replicas;
 use model::random::SeededRandom;
 use model::wire::load::{LoadReport, LoadSample};
 
-use super::{one_in, spec};
+use super::spec;
 use crate::services::cluster::ServiceWorld;
-use crate::world::seeds;
+use crate::world::{RandomChoices, seeds};
 
 const CPU: i64 = 1_000_000_000;
 
@@ -36,12 +36,7 @@ fn serve(world: &mut ServiceWorld, connections: u32, periods: usize) -> u64 {
         for node in world.nodes.values() {
             let tasks = tables.tasks_on_node(*node).filter(|task| task.is_serving());
             let tasks = tasks.map(|task| (task.id, sample)).collect();
-            world.load.record(
-                *node,
-                LoadReport { tasks, ..LoadReport::default() },
-                &tables,
-                world.monotonic(),
-            );
+            world.load.record(*node, LoadReport { tasks, ..LoadReport::default() }, &tables, world.now());
         }
         world.run(LOAD_PERIOD);
     }
@@ -53,22 +48,23 @@ fn replicas_follow_the_connections() {
     seeds(sample::rounds(3, 20), |seed| {
         let mut world = start(seed, ("scale.connections", "10"));
         let mut random = SeededRandom::new(seed, "scaling");
-        world.failing = 5;
+        world.faults.failing = 5;
         assert_eq!(serve(&mut world, 120, 30), 8);
         for _ in 0..40 {
-            if one_in(&mut random, 4) {
+            if random.one_in(4) {
                 world.new_leader();
             }
             assert_eq!(serve(&mut world, 120, 1), 8, "the load is unchanged");
         }
         assert_eq!(serve(&mut world, 18, 30), 2, "the tasks that fit no node have no load");
         assert_eq!(serve(&mut world, 0, 40), 0);
-        world.failing = 0;
+        world.faults.failing = 0;
         world.run(Duration::from_secs(3600));
         assert!(world.is_idle(), "nothing is measured while the service sleeps");
 
         world.new_leader();
-        world.control.receive(ControlEvent::Session(SessionEvent::Wake(world.service("web").id)));
+        let web = world.service("web").id;
+        world.notify(ControlEvent::Session(SessionEvent::Wake(web)));
         world.run(Duration::ZERO);
         assert_eq!(world.store.snapshot().tasks.iter().filter(|task| task.should_run()).count(), 1);
         assert_eq!(serve(&mut world, 36, 20), 4, "the measurements start again");

@@ -13,10 +13,10 @@ use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use model::object::{LocalData, NodeId, NodeState, ServiceMode, TaskState, VolumeJobId};
 use model::random::{Random, SeededRandom};
 
-use super::{create_cluster, one_in, spec};
+use super::{create_cluster, spec};
 use crate::services::cluster::ServiceWorld;
 use crate::services::worker::TaskBehaviour;
-use crate::world::seeds;
+use crate::world::{RandomChoices, seeds};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -91,7 +91,7 @@ impl DataWorld {
                     self.volumes.insert(job.target, self.volumes.get(source).copied().unwrap_or_default());
                     let kinds = [VolumeJobKind::Move, VolumeJobKind::Standby];
                     self.copied[kinds.iter().position(|kind| *kind == job.kind).unwrap_or(2)] += 1;
-                    *step = Some(JobStep::Finish { copied_at: self.world.now });
+                    *step = Some(JobStep::Finish { copied_at: self.world.wall() });
                 }
                 ControlEffect::EndJob(id) => {
                     self.jobs.remove(&id);
@@ -107,7 +107,7 @@ impl DataWorld {
         let tables = self.world.store.snapshot();
         let copy = tables.copies_of(&data()).find(|copy| !copy.is_outdated).unwrap().clone();
         let request = JobRequest { id, copy, kind: VolumeJobKind::Move, target: None };
-        self.world.write(volumes::start(&tables, request, self.world.now).ok()?).unwrap();
+        self.world.write(volumes::start(&tables, request, self.world.wall()).ok()?).unwrap();
         Some(id)
     }
 
@@ -136,14 +136,14 @@ fn no_write_is_lost_and_scheduled_jobs_continue() {
     seeds(sample::rounds(4, 40), |seed| {
         let mut cluster = DataWorld::new(seed, &[("copy", "30s"), ("backup", "* * * * *")]);
         let mut random = SeededRandom::new(seed, "volume jobs");
-        cluster.world.failing = 6;
+        cluster.world.faults.failing = 6;
         for _ in 0..150 {
-            if one_in(&mut random, 4) {
+            if random.one_in(4) {
                 cluster.request_move(random.next_u64());
-            } else if one_in(&mut random, 8) {
+            } else if random.one_in(8) {
                 cluster.world.new_leader();
                 cluster.jobs.clear();
-            } else if one_in(&mut random, 16) {
+            } else if random.one_in(16) {
                 let node = ["n2", "n3"][random.next_u64() as usize % 2];
                 cluster.set_node(node, NodeState::Down);
                 cluster.world.crash_node(node);
@@ -187,9 +187,9 @@ fn only_rejections_with_a_majority_end_a_job() {
         let mut cluster = DataWorld::new(1, &[]);
         let id = cluster.request_move(1).unwrap();
         cluster.world.has_majority = has_majority;
-        cluster.world.failing = 1;
+        cluster.world.faults.failing = 1;
         cluster.run(60);
-        cluster.world.failing = 0;
+        cluster.world.faults.failing = 0;
         cluster.run(10);
         assert_eq!(cluster.phase(id), expected);
     }

@@ -28,7 +28,8 @@ fn measure_detection(
     at_once: usize,
 ) -> (DurationSummary, DurationSummary) {
     let count = world.nodes.len();
-    let (mut leader_knew, mut all_knew) = (Vec::new(), Vec::new());
+    let mut leader_knew = Vec::new();
+    let mut all_knew = Vec::new();
     world.with_membership(LEADER, |membership, now| membership.lead(now, 1));
     world.run(seconds(3));
     for _ in 0..crashes {
@@ -141,7 +142,8 @@ fn pausing_all_nodes_causes_no_false_alarm() {
         world.network.loss_percent = 1.0;
         world.stall_at_random(seconds(1), ms(500));
         for _ in 0..200 {
-            let (wait, stop) = (world.random_below(5_000), world.random_below(3_000));
+            let wait = world.random_below(5_000);
+            let stop = world.random_below(3_000);
             world.run(ms(wait as u64));
             (0..5).for_each(|index| world.pause(index, ms(stop as u64)));
             world.run(ms(stop as u64));
@@ -405,10 +407,12 @@ fn idle_cluster_sends_little() {
     seeds(1, |seed| {
         let mut world = GossipWorld::converged(seed, 50);
         world.run(seconds(30));
-        let (sent, bytes) = (world.network.sent, world.network.sent_bytes);
+        let sent = world.network.sent;
+        let bytes = world.network.sent_bytes;
         world.run(seconds(60));
         let per_node = |total: u64| total as f64 / 60.0 / 50.0;
-        let (sent, bytes) = (per_node(world.network.sent - sent), per_node(world.network.sent_bytes - bytes));
+        let sent = per_node(world.network.sent - sent);
+        let bytes = per_node(world.network.sent_bytes - bytes);
         println!("50 idle nodes: {sent:.1} datagrams and {bytes:.0} bytes per second and node");
         assert!(sent <= 9.0 && bytes <= 900.0, "{sent} datagrams, {bytes} bytes");
     });

@@ -26,7 +26,6 @@ pub enum NodeSimulationEvent {
     Ended { node: usize, to: usize, number: u64, goodbye: Option<GoodbyeReason> },
     Idle { node: usize, to: usize, number: u64 },
     Turn { manager: usize, term: u64 },
-    Written { manager: usize, term: u64 },
     Elected { manager: usize, term: u64 },
     Raft,
     Resume(usize),
@@ -36,13 +35,13 @@ pub enum NodeSimulationEvent {
 
 impl NodeSimulation {
     pub(super) fn handle_event(&mut self, what: NodeSimulationEvent) {
-        let now = self.world.now;
+        let now = self.world.now();
         if let Some(until) = Self::owner(what).and_then(|owner| self.paused_until[owner]) {
             // Events during a pause happen in random order after the machine has resumed.
-            let uneven = Duration::from_micros((self.random.fraction() * 900.0) as u64 + 1);
+            let uneven = Duration::from_micros((self.world.random.fraction() * 900.0) as u64 + 1);
             let at = until.plus(uneven);
             if let NodeSimulationEvent::Turn { manager, term } = what
-                && let Some(lead) = self.leads[manager].as_mut().filter(|lead| lead.term == term)
+                && let Some(lead) = self.lead_in_term(manager, term)
                 && lead.turn_at.is_some()
             {
                 lead.turn_at = Some(at);
@@ -82,7 +81,7 @@ impl NodeSimulation {
             NodeSimulationEvent::Probed { node, to, number } => self.probed(node, to, number),
             NodeSimulationEvent::Ask { node, to, number } => self.ping(node, to, number),
             NodeSimulationEvent::Asked { node, to, number } => {
-                if self.sessions[node].number == number && self.world.network.connects(node, to) {
+                if self.sessions[node].number == number && self.gossip.network.connects(node, to) {
                     let at = now.plus(self.travel());
                     self.schedule.at(at, NodeSimulationEvent::Here { node, to, number });
                 }
@@ -94,7 +93,7 @@ impl NodeSimulation {
                 }
             }
             NodeSimulationEvent::Ended { node, to, number, goodbye } => {
-                let id = self.world.nodes[node].id;
+                let id = self.id(node);
                 if self.open_at(to, node, number).is_some() {
                     if let Some(parting) = goodbye {
                         self.notify_leader(to, ControlEvent::Session(SessionEvent::Goodbye(id, parting)));
@@ -106,15 +105,15 @@ impl NodeSimulation {
             NodeSimulationEvent::Idle { node, to, number } => {
                 let Some(open) = self.open_at(to, node, number) else { return };
                 let end = open.alive_at.plus(IDLE);
-                match end <= now {
-                    true => self.handle_event(NodeSimulationEvent::Ended { node, to, number, goodbye: None }),
-                    false => self.schedule.at(end, what),
+                if end <= now {
+                    self.handle_event(NodeSimulationEvent::Ended { node, to, number, goodbye: None });
+                } else {
+                    self.schedule.at(end, what);
                 }
             }
             NodeSimulationEvent::Turn { manager, term } => self.turn(manager, term),
-            NodeSimulationEvent::Written { manager, term } => self.written(manager, term),
             NodeSimulationEvent::Elected { manager, term } => {
-                if self.raft.leader == Some(manager) && self.raft.term == term && self.runs(manager) {
+                if self.raft.leader == Some(manager) && self.world.term() == term && self.runs(manager) {
                     self.begin_lead(manager, term);
                 }
             }
@@ -127,7 +126,7 @@ impl NodeSimulation {
             }
             NodeSimulationEvent::Stall(index) => {
                 let Some((mean, longest)) = self.stalls else { return };
-                let length = longest.mul_f64(self.random.fraction());
+                let length = longest.mul_f64(self.world.random.fraction());
                 self.pause(index, length);
                 self.stall_later(index, mean + length);
             }
@@ -154,9 +153,9 @@ impl NodeSimulation {
             | NodeSimulationEvent::Here { to, .. }
             | NodeSimulationEvent::Ended { to, .. }
             | NodeSimulationEvent::Idle { to, .. } => Some(to),
-            NodeSimulationEvent::Turn { manager, .. }
-            | NodeSimulationEvent::Written { manager, .. }
-            | NodeSimulationEvent::Elected { manager, .. } => Some(manager),
+            NodeSimulationEvent::Turn { manager, .. } | NodeSimulationEvent::Elected { manager, .. } => {
+                Some(manager)
+            }
             NodeSimulationEvent::Raft | NodeSimulationEvent::Resume(_) | NodeSimulationEvent::Stall(_) => {
                 None
             }

@@ -1,8 +1,10 @@
 //! Simulation of node states: nodes with gossip and sessions, and a leader that writes their states.
 //!
-//! Gossip runs in the simulator's world, which advances in steps of one millisecond. This file processes the events.
-//! `faults` causes faults, `raft` simulates elections and the quorum, `talk` simulates the sessions, and
-//! `writes` runs the leader's control loop.
+//! Real gossip runs next to the `World`, and both advance in steps of at most one millisecond.
+//!
+//! - `events`: processes the events. `faults`: causes faults. `raft`: elections and the quorum.
+//! - `sessions` and `reconnect`: the sessions of the nodes. `leader`: the observations and writes of each leader.
+//! - `tests` and `random_faults`: the stories and their assertions.
 
 mod events;
 mod faults;
@@ -17,39 +19,35 @@ use std::time::Duration;
 
 use control::nodes::liveness::LivenessTimeouts;
 use gossip::{GossipEvent, GossipUpdate};
-use model::object::{LivenessPreset, Node, NodeRole, NodeState};
-use model::random::{Random, SeededRandom};
-use model::time::{Monotonic, Timestamp};
+use model::object::{LivenessPreset, Node, NodeId, NodeRole, NodeState};
+use model::random::SeededRandom;
+use model::time::Monotonic;
 use server::leader::from_gossip;
-use store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange};
+use store::{ApplyResult, ObjectWrite, ProposedChange};
 
 use self::events::NodeSimulationEvent;
 use self::leader::LeadingManager;
 use self::reconnect::{NodeSessionPhase, SimulatedNodeSession};
 use crate::gossip::cluster::{GossipWorld, MANAGERS};
 use crate::invariants::silent_is_down_soon;
-use crate::invariants::time_goes_forward::TimeGoesForward;
 use crate::world::events::EventSchedule;
-use crate::world::{ms, seconds};
+use crate::world::{World, WriteLatency, ms, seconds};
 
 /// Time after which a connection without any data is closed.
 const IDLE: Duration = seconds(10);
 /// Interval at which an idle connection is probed.
 const PROBE: Duration = seconds(1);
 const RAFT_LOOKS: Duration = ms(25);
-const WALL: u64 = 1_800_000_000_000_000_000;
 
 pub struct NodeSimulation {
-    pub world: GossipWorld,
-    pub store: ClusterStore,
+    pub world: World,
+    pub gossip: GossipWorld,
     pub state_changes: Vec<NodeStateChange>,
     /// Maximum time until a failed node is marked down, while the leader does not change.
     pub silence_bound: Duration,
     /// Additional time while the leader suspects itself. A single fault must not cause this.
     pub self_doubt_bound: Duration,
     pub patience: LivenessTimeouts,
-    /// Deviation of each manager's wall clock, in nanoseconds.
-    pub skew: Vec<i64>,
     sessions: Vec<SimulatedNodeSession>,
     leads: Vec<Option<LeadingManager>>,
     raft: SimulatedRaft,
@@ -60,8 +58,6 @@ pub struct NodeSimulation {
     /// `true` for nodes that announced their exit before they last stopped.
     parted: Vec<bool>,
     stalls: Option<(Duration, Duration)>,
-    time: TimeGoesForward,
-    random: SeededRandom,
     schedule: EventSchedule<NodeSimulationEvent>,
 }
 
@@ -74,7 +70,6 @@ pub struct NodeStateChange {
 }
 
 struct SimulatedRaft {
-    term: u64,
     leader: Option<usize>,
     last_quorum_at: Monotonic,
     /// Time since which the leader had a quorum at every check.
@@ -85,19 +80,21 @@ struct SimulatedRaft {
 impl NodeSimulation {
     /// Starts a cluster with a leader and waits until all nodes are ready.
     pub fn ready(seed: u64, count: usize) -> Self {
-        let world = GossipWorld::converged(seed, count);
-        let now = world.now;
+        let gossip = GossipWorld::converged(seed, count);
+        let now = gossip.now;
+        let mut world = World::new(seed, "nodes");
+        world.random = SeededRandom::new(seed, "cluster");
+        world.latency = WriteLatency::Short;
+        world.advance_to(now);
+        world.begin_term();
         let mut cluster = Self {
-            store: ClusterStore::new(),
             state_changes: Vec::new(),
             silence_bound: silent_is_down_soon::WORST,
             self_doubt_bound: Duration::ZERO,
             patience: LivenessTimeouts::of(LivenessPreset::Lan),
-            skew: vec![0; count],
             sessions: vec![SimulatedNodeSession::new(); count],
             leads: (0..count).map(|_| None).collect(),
             raft: SimulatedRaft {
-                term: 1,
                 leader: Some(0),
                 last_quorum_at: now,
                 quorum_since: now,
@@ -108,14 +105,13 @@ impl NodeSimulation {
             stopping: vec![false; count],
             parted: vec![false; count],
             stalls: None,
-            time: TimeGoesForward::default(),
-            random: SeededRandom::new(seed, "cluster"),
             schedule: EventSchedule::new(),
             world,
+            gossip,
         };
         for index in 0..count {
             let role = if index < MANAGERS { NodeRole::Manager } else { NodeRole::Worker };
-            let node = Node::new(cluster.world.nodes[index].id, role, Default::default());
+            let node = Node::new(cluster.gossip.nodes[index].id, role, Default::default());
             cluster
                 .apply(0, vec![ProposedChange::Node(ObjectWrite::create(node))])
                 .expect("the node does not exist yet");
@@ -131,22 +127,23 @@ impl NodeSimulation {
     }
 
     pub fn run(&mut self, duration: Duration) {
-        let end = self.world.now.plus(duration);
-        while self.world.now < end {
-            let next = self.schedule.next_at().unwrap_or(end).min(end).min(self.world.now.plus(ms(1)));
-            self.world.run(next.since(self.world.now));
+        let end = self.world.now().plus(duration);
+        while self.world.now() < end {
+            let next = self.schedule.next_at().unwrap_or(end).min(end).min(self.world.now().plus(ms(1)));
+            self.gossip.run(next.since(self.world.now()));
+            self.world.advance_to(self.gossip.now);
             self.process_gossip();
-            while let Some((_, what)) = self.schedule.pop(self.world.now) {
+            while let Some((_, what)) = self.schedule.pop(self.world.now()) {
                 self.handle_event(what);
             }
         }
     }
 
     pub fn run_until(&mut self, longest: Duration, done: impl Fn(&Self) -> bool) -> Option<Duration> {
-        let begin = self.world.now;
-        while self.world.now.since(begin) <= longest {
+        let begin = self.world.now();
+        while self.world.now().since(begin) <= longest {
             if done(self) {
-                return Some(self.world.now.since(begin));
+                return Some(self.world.now().since(begin));
             }
             self.run(ms(5));
         }
@@ -156,7 +153,7 @@ impl NodeSimulation {
     /// Runs until exactly the running nodes are `ready` in the store and all others are `down`.
     pub fn settle(&mut self, longest: Duration) -> Option<Duration> {
         self.run_until(longest, |cluster| {
-            (0..cluster.world.nodes.len()).all(|index| {
+            (0..cluster.gossip.nodes.len()).all(|index| {
                 let runs = cluster.runs(index);
                 cluster.state(index) == if runs { NodeState::Ready } else { NodeState::Down }
             })
@@ -164,8 +161,8 @@ impl NodeSimulation {
     }
 
     pub fn state(&self, index: usize) -> NodeState {
-        let id = self.world.nodes[index].id;
-        self.store.snapshot().nodes.get(id).map(|node| node.status.state).unwrap_or_default()
+        let id = self.id(index);
+        self.world.store.snapshot().nodes.get(id).map(|node| node.status.state).unwrap_or_default()
     }
 
     pub fn leader(&self) -> Option<usize> {
@@ -173,29 +170,24 @@ impl NodeSimulation {
     }
 
     pub fn runs(&self, index: usize) -> bool {
-        self.world.nodes[index].membership.is_some()
+        self.gossip.nodes[index].membership.is_some()
     }
 
     pub fn is_paused(&self, index: usize) -> bool {
         self.paused_until[index].is_some()
     }
 
-    pub fn random_below(&mut self, bound: usize) -> usize {
-        (self.random.fraction() * bound as f64) as usize
-    }
-
     /// Describes the leaders and sessions for error messages.
     pub fn describe(&self) -> String {
-        let leads = self.leads.iter().map(|lead| lead.as_ref().map(|lead| lead.term));
-        let leads: Vec<_> = leads.take(MANAGERS).collect();
-        let runs: Vec<bool> = (0..self.world.nodes.len()).map(|index| self.runs(index)).collect();
+        let leads: Vec<_> = (0..MANAGERS).map(|manager| self.world.term_of(self.id(manager))).collect();
+        let runs: Vec<bool> = (0..self.gossip.nodes.len()).map(|index| self.runs(index)).collect();
         format!("leader {:?} of {leads:?}, running {runs:?}, {:?}", self.raft.leader, self.sessions)
     }
 
     fn process_gossip(&mut self) {
-        for noticed in std::mem::take(&mut self.world.log) {
+        for noticed in std::mem::take(&mut self.gossip.log) {
             if let GossipEvent::LeaderHint(hint) = noticed.event {
-                self.leader_learned(noticed.by, self.world.index_of(hint.node));
+                self.leader_learned(noticed.by, self.gossip.index_of(hint.node));
             }
             if let Some(event) = from_gossip::event(GossipUpdate::Event(noticed.event)) {
                 self.notify_leader(noticed.by, event);
@@ -203,16 +195,13 @@ impl NodeSimulation {
         }
     }
 
-    fn apply(&mut self, manager: usize, changes: Vec<ProposedChange>) -> ApplyResult {
-        let at = self.wall(manager);
-        let index = self.store.snapshot().version.0 + 1;
-        let outcome = self.store.apply(index, Proposal { id: self.random.next_u64().max(1), at, changes });
-        self.time.check(&self.store.snapshot());
-        outcome
+    fn id(&self, index: usize) -> NodeId {
+        self.gossip.nodes[index].id
     }
 
-    fn wall(&self, manager: usize) -> Timestamp {
-        let true_time = WALL + u64::try_from(self.world.now.0.as_nanos()).expect("the simulation is short");
-        Timestamp(true_time.saturating_add_signed(self.skew[manager]))
+    /// Writes changes with the time of a manager's clock.
+    fn apply(&mut self, manager: usize, changes: Vec<ProposedChange>) -> ApplyResult {
+        let entry = self.world.next_entry(self.world.wall_of(self.id(manager)), changes);
+        self.world.commit_entry(entry)
     }
 }

@@ -6,21 +6,21 @@ use model::wire::session::GoodbyeReason;
 use super::NodeSimulation;
 use crate::gossip::cluster::MANAGERS;
 use crate::invariants::silent_is_down_soon::WORST;
-use crate::world::{ms, seconds, seeds};
+use crate::world::{RandomChoices, ms, seconds, seeds};
 
 #[test]
 fn node_states_are_correct_after_random_faults() {
     seeds(sample::rounds(2, 4), |seed| {
         for (count, faults) in [(5, 120), (20, 60), (60, 20)] {
             let mut cluster = NodeSimulation::ready(seed, count);
-            cluster.world.network.loss_percent = 1.0;
+            cluster.gossip.network.loss_percent = 1.0;
             cluster.silence_bound = WORST + seconds(1); // extra time for stalls and lost messages
             cluster.self_doubt_bound = seconds(15);
             cluster.stall_at_random(seconds(3), ms(300));
             let mut cuts = Vec::new();
             for _ in 0..faults {
                 random_fault(&mut cluster, &mut cuts);
-                let wait = ms(cluster.random_below(3_000) as u64);
+                let wait = ms(cluster.world.random.below(3_000) as u64);
                 cluster.run(wait);
             }
             cuts.into_iter().for_each(|(one, other)| cluster.heal_link(one, other));
@@ -37,19 +37,19 @@ fn node_states_are_correct_after_random_faults() {
 
 /// Causes one random fault. At most one manager is unavailable at a time.
 fn random_fault(cluster: &mut NodeSimulation, cuts: &mut Vec<(usize, usize)>) {
-    let count = cluster.world.nodes.len();
-    let node = cluster.random_below(count);
+    let count = cluster.gossip.nodes.len();
+    let node = cluster.world.random.below(count);
     let well = |cluster: &NodeSimulation, index: usize| cluster.runs(index) && !cluster.is_paused(index);
     let spared = node < MANAGERS && (0..MANAGERS).any(|index| index != node && !well(cluster, index));
-    match cluster.random_below(10) {
+    match cluster.world.random.below(10) {
         0 if !spared && cluster.runs(node) => cluster.crash(node),
         1 if !spared && well(cluster, node) => {
-            let length = ms(500 + cluster.random_below(7_500) as u64);
+            let length = ms(500 + cluster.world.random.below(7_500) as u64);
             cluster.pause(node, length);
         }
         2 if !spared && well(cluster, node) => {
             let parting =
-                if cluster.random_below(2) == 0 { GoodbyeReason::Stops } else { GoodbyeReason::Leaves };
+                if cluster.world.random.below(2) == 0 { GoodbyeReason::Stops } else { GoodbyeReason::Leaves };
             cluster.stop(node, parting);
         }
         3 => {
@@ -61,8 +61,8 @@ fn random_fault(cluster: &mut NodeSimulation, cuts: &mut Vec<(usize, usize)>) {
         4 => cuts.pop().into_iter().for_each(|(one, other)| cluster.heal_link(one, other)),
         5 => cluster.transfer_leadership(),
         6 => {
-            let minutes = cluster.random_below(240) as i64 - 120;
-            cluster.skew[node % MANAGERS] = minutes * 60_000_000_000;
+            let minutes = cluster.world.random.below(240) as i64 - 120;
+            cluster.world.skew_ns.insert(cluster.id(node % MANAGERS), minutes * 60_000_000_000);
         }
         7 => cluster.break_session(node),
         8 => cluster.edit(node),

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use control::nodes::liveness::SessionActivity;
-use control::topic::{ControlEvent, SessionEvent};
 use model::limits::SESSION_CONNECT_WAIT;
 use model::object::NodeDescription;
 use model::random::Random;
@@ -35,7 +34,7 @@ impl NodeSimulation {
         node: usize,
         number: u64,
     ) -> Option<&mut SimulatedLeaderSession> {
-        let id = self.world.nodes[node].id;
+        let id = self.id(node);
         let open = self.leads[manager].as_mut()?.sessions.get_mut(&id)?;
         (open.number == number).then_some(open)
     }
@@ -49,16 +48,17 @@ impl NodeSimulation {
         let to = session.target(MANAGERS);
         let number = session.begin(NodeSessionPhase::Knocking(to));
         // The QUIC handshake takes a round trip before the first message can be sent.
-        if self.runs(to) && self.world.network.connects(node, to) {
-            let at = self.world.now.plus(self.travel() + self.travel() + self.travel());
+        if self.runs(to) && self.gossip.network.connects(node, to) {
+            let at = self.world.now().plus(self.travel() + self.travel() + self.travel());
             self.schedule.at(at, NodeSimulationEvent::Hello { node, to, number });
         }
         self.schedule
-            .at(self.world.now.plus(SESSION_CONNECT_WAIT), NodeSimulationEvent::GiveUp { node, number });
+            .at(self.world.now().plus(SESSION_CONNECT_WAIT), NodeSimulationEvent::GiveUp { node, number });
     }
 
     pub(super) fn accept(&mut self, node: usize, to: usize, number: u64) {
-        let (now, id) = (self.world.now, self.world.nodes[node].id);
+        let now = self.world.now();
+        let id = self.gossip.nodes[node].id;
         if !self.runs(to) || self.sessions[node].number != number {
             return;
         }
@@ -69,19 +69,15 @@ impl NodeSimulation {
         };
         let line = SessionActivity::active_at(now);
         lead.sessions.insert(id, SimulatedLeaderSession { number, line, alive_at: now });
-        let (description, addr) = (Box::new(NodeDescription::default()), "10.0.0.1:2377".into());
-        self.notify_leader(
-            to,
-            ControlEvent::Session(SessionEvent::Described { node: id, description, addr }),
-        );
-        self.notify_leader(to, ControlEvent::Session(SessionEvent::Opened(id)));
+        self.world.open_session(self.id(to), id, NodeDescription::default());
+        self.turn_at(to, now);
         self.schedule.at(now.plus(IDLE), NodeSimulationEvent::Idle { node, to, number });
         self.send(to, node, NodeSimulationEvent::Welcome { node, to, number });
     }
 
     /// Probes an open connection, so that both ends notice if it fails.
     pub(super) fn probe(&mut self, node: usize, number: u64) {
-        let now = self.world.now;
+        let now = self.world.now();
         let SimulatedNodeSession { line: NodeSessionPhase::Open(to), number: present, .. } =
             self.sessions[node]
         else {
@@ -99,14 +95,14 @@ impl NodeSimulation {
     }
 
     pub(super) fn probed(&mut self, node: usize, to: usize, number: u64) {
-        let now = self.world.now;
-        if !self.runs(to) || !self.world.network.connects(node, to) {
+        let now = self.world.now();
+        if !self.runs(to) || !self.gossip.network.connects(node, to) {
             return;
         }
         match self.open_at(to, node, number) {
             Some(open) => {
                 open.alive_at = now;
-                if self.world.network.connects(to, node) && self.sessions[node].number == number {
+                if self.gossip.network.connects(to, node) && self.sessions[node].number == number {
                     self.sessions[node].acknowledged_at = now;
                 }
             }
@@ -118,7 +114,8 @@ impl NodeSimulation {
     pub(super) fn ping(&mut self, node: usize, to: usize, number: u64) {
         if self.open_at(to, node, number).is_some_and(|open| open.line.unanswered_probe.is_some()) {
             self.send(to, node, NodeSimulationEvent::Asked { node, to, number });
-            self.schedule.at(self.world.now.plus(PING_RETRY), NodeSimulationEvent::Ask { node, to, number });
+            self.schedule
+                .at(self.world.now().plus(PING_RETRY), NodeSimulationEvent::Ask { node, to, number });
         }
     }
 
@@ -149,29 +146,30 @@ impl NodeSimulation {
     }
 
     pub(super) fn wait(&mut self, node: usize) {
-        let fraction = self.random.fraction();
+        let fraction = self.world.random.fraction();
         let session = &mut self.sessions[node];
         let number = session.begin(NodeSessionPhase::Waiting);
         let pause = session.next_pause(fraction);
         let pause = if session.gossip_changed { Duration::ZERO } else { pause };
-        self.schedule.at(self.world.now.plus(pause), NodeSimulationEvent::Knock { node, number });
+        self.schedule.at(self.world.now().plus(pause), NodeSimulationEvent::Knock { node, number });
     }
 
     /// Schedules the arrival of a message. Returns `false` if there is no connection. Lost packets only delay a
     /// message, because they are sent again.
     pub(super) fn send(&mut self, from: usize, to: usize, what: NodeSimulationEvent) -> bool {
-        let reached = self.runs(to) && self.world.network.connects(from, to);
+        let reached = self.runs(to) && self.gossip.network.connects(from, to);
         if reached {
-            let at = self.world.now.plus(self.travel());
+            let at = self.world.now().plus(self.travel());
             self.schedule.at(at, what);
         }
         reached
     }
 
     pub(super) fn travel(&mut self) -> Duration {
-        let mut delay = self.world.network.delay + self.world.network.jitter.mul_f64(self.random.fraction());
+        let mut delay =
+            self.gossip.network.delay + self.gossip.network.jitter.mul_f64(self.world.random.fraction());
         let mut again = ms(40);
-        while self.random.fraction() * 100.0 < self.world.network.loss_percent {
+        while self.world.random.fraction() * 100.0 < self.gossip.network.loss_percent {
             delay += again;
             again *= 2;
         }

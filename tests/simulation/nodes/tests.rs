@@ -13,19 +13,19 @@ use model::wire::session::GoodbyeReason;
 use super::NodeSimulation;
 use crate::invariants::silent_is_down_soon::{MEDIAN, WORST};
 use crate::world::durations::DurationSummary;
-use crate::world::{ms, seconds, seeds};
+use crate::world::{RandomChoices, ms, seconds, seeds};
 
 /// Repeatedly crashes `at_once` nodes. Returns the times from each crash until the leader marked the node down.
 fn measure_detection(cluster: &mut NodeSimulation, crashes: usize, at_once: usize) -> DurationSummary {
-    let count = cluster.world.nodes.len();
+    let count = cluster.gossip.nodes.len();
     let mut took = Vec::new();
     for _ in 0..crashes {
-        let wait = ms(cluster.random_below(1_000) as u64);
+        let wait = ms(cluster.world.random.below(1_000) as u64);
         cluster.run(wait);
         let leader = cluster.leader().expect("the cluster has a leader");
         let mut crashed = BTreeSet::new();
         while crashed.len() < at_once {
-            crashed.insert(cluster.random_below(count));
+            crashed.insert(cluster.world.random.below(count));
             crashed.remove(&leader);
         }
         cluster.state_changes.clear();
@@ -37,7 +37,7 @@ fn measure_detection(cluster: &mut NodeSimulation, crashes: usize, at_once: usiz
                 .iter()
                 .find(|moved| moved.node == *index && moved.to == NodeState::Down);
             let at = down.expect("the node was marked down").at;
-            took.push(at.since(cluster.world.nodes[*index].ended_at));
+            took.push(at.since(cluster.gossip.nodes[*index].ended_at));
         }
         let others = cluster.state_changes.iter().filter(|moved| !crashed.contains(&moved.node));
         assert_eq!(others.count(), 0, "other nodes must keep their state");
@@ -77,7 +77,7 @@ fn running_node_is_never_marked_down() {
             [(3, 10), (20, sample::rounds(5, 10) as u32), (100, sample::rounds(1, 2) as u32)]
         {
             let mut cluster = NodeSimulation::ready(seed, count);
-            cluster.world.network.loss_percent = 1.0;
+            cluster.gossip.network.loss_percent = 1.0;
             cluster.stall_at_random(seconds(2), ms(400));
             cluster.run(seconds(60) * minutes);
             let down: Vec<_> =
@@ -96,9 +96,9 @@ fn unchanged_cluster_causes_no_writes() {
     seeds(3, |seed| {
         for count in [3, 30] {
             let mut cluster = NodeSimulation::ready(seed, count);
-            let version = cluster.store.snapshot().version;
+            let version = cluster.world.store.snapshot().version;
             cluster.run(seconds(130)); // two full passes of the leader
-            assert_eq!(cluster.store.snapshot().version, version, "{:?}", cluster.state_changes);
+            assert_eq!(cluster.world.store.snapshot().version, version, "{:?}", cluster.state_changes);
             assert_eq!(cluster.would_write(), []);
         }
     });
@@ -109,7 +109,7 @@ fn new_leader_changes_no_other_node_state() {
     seeds(sample::rounds(1, 2), |seed| {
         for count in [3, 5, 50, sample::rounds(100, 300)] {
             let mut cluster = NodeSimulation::ready(seed, count);
-            cluster.world.network.loss_percent = 1.0;
+            cluster.gossip.network.loss_percent = 1.0;
             for round in 0..6 {
                 let leader = cluster.leader().expect("the cluster has a leader");
                 cluster.state_changes.clear();
@@ -141,10 +141,10 @@ fn new_leader_repeats_no_writes() {
         cluster.stop(9, GoodbyeReason::Leaves);
         assert!(cluster.settle(seconds(15)).is_some());
         cluster.run(seconds(20));
-        let version = cluster.store.snapshot().version;
+        let version = cluster.world.store.snapshot().version;
         cluster.transfer_leadership();
         cluster.run(seconds(70)); // includes a full pass of the leader
-        assert_eq!(cluster.store.snapshot().version, version, "{:?}", cluster.state_changes);
+        assert_eq!(cluster.world.store.snapshot().version, version, "{:?}", cluster.state_changes);
     });
 }
 
@@ -154,7 +154,7 @@ fn restarted_daemon_is_never_marked_down() {
         for count in [4, 20] {
             for (away, leader_changes) in [(1, false), (8, false), (6, true)] {
                 let mut cluster = NodeSimulation::ready(seed, count);
-                cluster.world.network.loss_percent = 1.0;
+                cluster.gossip.network.loss_percent = 1.0;
                 let node = count - 1;
                 cluster.stop(node, GoodbyeReason::Stops);
                 cluster.run(seconds(1));
@@ -182,7 +182,7 @@ fn leaving_node_is_marked_down_immediately_and_stopped_node_after_a_delay() {
             (GoodbyeReason::Stops, STOPPED_NODE_WAIT, STOPPED_NODE_WAIT + WORST),
         ] {
             let mut cluster = NodeSimulation::ready(seed, 12);
-            let left_at = cluster.world.now;
+            let left_at = cluster.world.now();
             cluster.stop(11, parting);
             cluster.run(seconds(20));
             let down = cluster
@@ -201,7 +201,8 @@ fn node_unreachable_only_for_the_leader_is_unknown_before_down() {
     seeds(5, |seed| {
         for count in [4, 20] {
             let mut cluster = NodeSimulation::ready(seed, count);
-            let (leader, cut) = (cluster.leader().expect("the cluster has a leader"), count - 1);
+            let leader = cluster.leader().expect("the cluster has a leader");
+            let cut = count - 1;
             cluster.cut_link(leader, cut);
             let states = |cluster: &mut NodeSimulation, until: u64| {
                 cluster.run(seconds(until));

@@ -23,7 +23,6 @@ pub struct SimulatedGroup {
     /// Members after a change that is in the leader's log but not committed yet.
     pub pending: Option<GroupSeats>,
     pub leader: Option<u64>,
-    pub term: u64,
 }
 
 #[derive(Clone, Debug)]

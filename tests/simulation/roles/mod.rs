@@ -3,6 +3,9 @@
 //!
 //! The leader runs the real control loop for roles. Gossip is reduced to a flag for each node, which changes with a
 //! delay.
+//!
+//! - `steps`: carries out the steps of the leader. `raft` and `group`: elections and membership changes.
+//! - `operations`: users and faults. `tests`: the stories and their assertions.
 
 pub mod group;
 mod operations;
@@ -13,44 +16,38 @@ mod tests;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use control::machine::ControlMachine;
+use control::ControlTopic;
 use control::topic::{ControlEvent, GossipSighting};
-use model::object::cluster::Authority;
 use model::object::node::ManagerRecord;
-use model::object::sensitive::Sensitive;
-use model::object::{Cluster, ClusterId, NodeId, NodeRole};
-use model::random::{Random, SeededRandom};
-use model::time::{Monotonic, Timestamp};
-use store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use model::object::{Cluster, NodeId, NodeRole};
+use model::random::Random;
+use model::time::Monotonic;
+use store::{ApplyResult, ObjectWrite, ProposedChange, Tables};
 use transport::Peer;
 
 use self::group::{GroupSeat, SimulatedGroup};
 use crate::invariants::group_is_never_lost;
 use crate::invariants::raft_ids_are_given_once::RaftIds;
-use crate::invariants::time_goes_forward::TimeGoesForward;
-use crate::world::control::gossip_node;
 use crate::world::events::EventSchedule;
-use crate::world::ms;
+use crate::world::fixtures::{gossip_node, new_cluster};
+use crate::world::{World, ms, seconds};
 
 const TICK: Duration = ms(50);
 
 pub struct RoleSimulation {
-    pub now: Monotonic,
+    world: World,
     pub machines: Vec<RoleMachine>,
     pub group: SimulatedGroup,
-    pub store: ClusterStore,
     /// Percentage of membership changes that fail immediately. `late_percent` is the percentage that takes several
     /// seconds.
     pub refused_percent: f64,
     pub late_percent: f64,
     /// Number of started steps, and number of failed steps.
     pub steps: (usize, usize),
-    lead: Option<RoleLeader>,
+    step: Option<RunningRoleStep>,
     /// Number of log entries that each member lacks, or `None` until the member has responded to the current leader.
     lag: std::collections::BTreeMap<u64, Option<u64>>,
     ids: RaftIds,
-    time: TimeGoesForward,
-    random: SeededRandom,
     schedule: EventSchedule<RoleSimulationEvent>,
 }
 
@@ -72,13 +69,6 @@ impl RoleMachine {
     fn in_gossip(&self) -> GossipSighting {
         gossip_node(self.peer(), self.raft_id.is_some(), self.seen)
     }
-}
-
-struct RoleLeader {
-    term: u64,
-    machine: usize,
-    control: ControlMachine,
-    step: Option<RunningRoleStep>,
 }
 
 struct RunningRoleStep {
@@ -104,33 +94,30 @@ enum RoleSimulationEvent {
 impl RoleSimulation {
     /// Creates a cluster with these numbers of managers and workers, and a leader.
     pub fn new(seed: u64, managers: usize, workers: usize) -> Self {
-        let group = SimulatedGroup { committed: Default::default(), pending: None, leader: Some(1), term: 1 };
+        let group = SimulatedGroup { committed: Default::default(), pending: None, leader: Some(1) };
+        let mut world = World::new(seed, "roles");
+        world.settings.topics = &[ControlTopic::Roles];
+        world.advance(seconds(1));
         let mut roles = Self {
-            now: Monotonic(Duration::from_secs(1)),
+            world,
             machines: Vec::new(),
             group,
-            store: ClusterStore::new(),
             refused_percent: 0.0,
             late_percent: 0.0,
             steps: (0, 0),
-            lead: None,
+            step: None,
             lag: Default::default(),
             ids: RaftIds::default(),
-            time: TimeGoesForward::default(),
-            random: SeededRandom::new(seed, "roles"),
             schedule: EventSchedule::new(),
         };
-        let secret = || Sensitive::new(String::new());
-        let cluster = Cluster {
-            next_raft_id: managers as u64 + 1,
-            ..Cluster::new(ClusterId(1), Authority::new(String::new(), secret(), secret(), secret()))
-        };
+        let cluster = Cluster { next_raft_id: managers as u64 + 1, ..new_cluster() };
         let mut changes = vec![ProposedChange::Cluster(ObjectWrite::create(cluster))];
         for index in 0..managers + workers {
             let role = if index < managers { NodeRole::Manager } else { NodeRole::Worker };
             let mut node = roles.new_machine(role);
             if index < managers {
-                let (raft_id, addr) = (index as u64 + 1, roles.machines[index].addr.to_string());
+                let raft_id = index as u64 + 1;
+                let addr = roles.machines[index].addr.to_string();
                 roles.machines[index].raft_id = Some(raft_id);
                 roles
                     .group
@@ -142,26 +129,26 @@ impl RoleSimulation {
         }
         roles.apply(changes).expect("the store is empty");
         roles.begin_lead();
-        roles.schedule.at(roles.now, RoleSimulationEvent::Tick);
+        roles.schedule.at(roles.world.now(), RoleSimulationEvent::Tick);
         roles
     }
 
     pub fn run(&mut self, duration: Duration) {
-        let end = self.now.plus(duration);
+        let end = self.world.now().plus(duration);
         while let Some((at, what)) = self.schedule.pop(end) {
-            self.now = at;
+            self.world.advance_to(at);
             self.handle_event(what);
             group_is_never_lost::check(&self.group);
-            self.ids.check(&self.store.snapshot(), &self.group);
+            self.ids.check(&self.world.store.snapshot(), &self.group);
         }
-        self.now = end;
+        self.world.advance_to(end);
     }
 
     pub fn run_until(&mut self, longest: Duration, done: impl Fn(&Self) -> bool) -> Option<Duration> {
-        let begin = self.now;
-        while self.now.since(begin) <= longest {
+        let begin = self.world.now();
+        while self.world.now().since(begin) <= longest {
             if done(self) {
-                return Some(self.now.since(begin));
+                return Some(self.world.now().since(begin));
             }
             self.run(TICK);
         }
@@ -170,7 +157,7 @@ impl RoleSimulation {
 
     /// Describes all differences between the requested and the actual roles. The result is empty if there are none.
     pub fn unfulfilled(&self) -> Vec<String> {
-        let tables = self.store.snapshot();
+        let tables = self.world.store.snapshot();
         let seats = self.group.seats();
         let mut wrong = Vec::new();
         for node in tables.nodes.iter() {
@@ -190,7 +177,7 @@ impl RoleSimulation {
                 wrong.push(format!("member {raft_id}: {seat:?}"));
             }
         }
-        if self.group.pending.is_some() || self.lead.is_none() {
+        if self.group.pending.is_some() || self.world.leader().is_none() {
             wrong.push("a membership change or an election is in progress".into());
         }
         wrong
@@ -200,7 +187,7 @@ impl RoleSimulation {
         match what {
             RoleSimulationEvent::Turn => self.turn(),
             RoleSimulationEvent::Tick => {
-                self.schedule.at(self.now.plus(TICK), RoleSimulationEvent::Tick);
+                self.schedule.at(self.world.now().plus(TICK), RoleSimulationEvent::Tick);
                 self.replicate();
                 self.turn();
             }
@@ -212,9 +199,8 @@ impl RoleSimulation {
                     return;
                 }
                 if self.is_up(to) && self.has_majority() {
-                    self.lead = None;
+                    self.end_lead();
                     self.group.leader = Some(to);
-                    self.group.term += 1;
                     self.begin_lead();
                 } else {
                     // A failed leadership transfer results in an election.
@@ -239,11 +225,9 @@ impl RoleSimulation {
     }
 
     fn apply(&mut self, changes: Vec<ProposedChange>) -> ApplyResult {
-        let before = self.store.snapshot();
-        let (id, at) = (self.random.next_u64().max(1), self.wall());
-        let outcome = self.store.apply(before.version.0 + 1, Proposal { id, at, changes });
-        let after = self.store.snapshot();
-        self.time.check(&after);
+        let before = self.world.store.snapshot();
+        let outcome = self.world.commit(changes);
+        let after = self.world.store.snapshot();
         for index in 0..self.machines.len() {
             let place = |tables: &Tables| {
                 let node = tables.nodes.get(self.machines[index].id)?;
@@ -253,7 +237,7 @@ impl RoleSimulation {
                 self.apply_role_later(index);
             }
         }
-        self.schedule.at(self.now, RoleSimulationEvent::Turn);
+        self.schedule.at(self.world.now(), RoleSimulationEvent::Turn);
         outcome
     }
 
@@ -262,11 +246,11 @@ impl RoleSimulation {
         if !self.machines[machine].up {
             return;
         }
-        if self.lead.is_none() {
-            self.schedule.at(self.now.plus(ms(200)), RoleSimulationEvent::Follow { machine });
+        if self.world.leader().is_none() {
+            self.schedule.at(self.world.now().plus(ms(200)), RoleSimulationEvent::Follow { machine });
             return;
         }
-        let tables = self.store.snapshot();
+        let tables = self.world.store.snapshot();
         let node = tables.nodes.get(self.machines[machine].id);
         let wanted = match node {
             Some(node) if node.role == NodeRole::Manager => {
@@ -281,19 +265,12 @@ impl RoleSimulation {
     }
 
     fn apply_role_later(&mut self, machine: usize) {
-        let at = self.now.plus(ms(20) + ms(280).mul_f64(self.random.fraction()));
+        let at = self.world.now().plus(ms(20) + ms(280).mul_f64(self.world.random.fraction()));
         self.schedule.at(at, RoleSimulationEvent::Follow { machine });
     }
 
     fn notice_later(&mut self, machine: usize, soonest: Duration, more: Duration) {
-        let at = self.now.plus(soonest + more.mul_f64(self.random.fraction()));
+        let at = self.world.now().plus(soonest + more.mul_f64(self.world.random.fraction()));
         self.schedule.at(at, RoleSimulationEvent::Notice { machine });
-    }
-
-    fn wall(&self) -> Timestamp {
-        Timestamp(
-            1_800_000_000_000_000_000
-                + u64::try_from(self.now.0.as_nanos()).expect("the simulation is short"),
-        )
     }
 }

@@ -15,7 +15,7 @@ impl RoleSimulation {
     /// Requests a role for a node in the same way as the API. Returns `false` if the request is rejected or there is no
     /// leader.
     pub fn request_role(&mut self, machine: usize, role: NodeRole) -> bool {
-        let tables = self.store.snapshot();
+        let tables = self.world.store.snapshot();
         let Some(node) = tables.nodes.get(self.machines[machine].id) else { return false };
         let seen = |id: NodeId| self.machines.iter().any(|machine| machine.id == id && machine.seen);
         let managers = tables.nodes.iter().filter(|node| node.manager.is_some()).map(|node| node.id);
@@ -28,9 +28,9 @@ impl RoleSimulation {
     }
 
     pub fn remove(&mut self, machine: usize) -> bool {
-        let tables = self.store.snapshot();
+        let tables = self.world.store.snapshot();
         let Some(node) = tables.nodes.get(self.machines[machine].id) else { return false };
-        match cluster_rules::remove_node(&tables, node, true, self.wall()) {
+        match cluster_rules::remove_node(&tables, node, true, self.world.wall()) {
             Ok(changes) => self.user_writes(changes),
             Err(_) => false,
         }
@@ -46,7 +46,7 @@ impl RoleSimulation {
     pub fn crash(&mut self, machine: usize) {
         self.machines[machine].up = false;
         self.notice_later(machine, ms(700), ms(1_600));
-        if self.lead.as_ref().is_some_and(|lead| lead.machine == machine) {
+        if self.is_leader(machine) {
             self.lose_leader();
         }
     }
@@ -54,7 +54,7 @@ impl RoleSimulation {
     /// Starts a machine again, optionally with a new address.
     pub fn restart(&mut self, machine: usize, moved: bool) {
         if moved {
-            let [a, b, c, d] = (0x0a80_0000 + self.random.next_u64() as u32 % 0xffff).to_be_bytes();
+            let [a, b, c, d] = (0x0a80_0000 + self.world.random.next_u64() as u32 % 0xffff).to_be_bytes();
             self.machines[machine].addr = SocketAddr::from(([a, b, c, d], 2377));
         }
         self.machines[machine].up = true;
@@ -64,25 +64,21 @@ impl RoleSimulation {
 
     /// Removes the leader without stopping its machine. A pending membership change is lost with a probability of 50 %.
     pub fn lose_leader(&mut self) {
-        self.lead = None;
+        self.end_lead();
         self.group.leader = None;
-        if self.random.fraction() < 0.5 {
+        if self.world.random.fraction() < 0.5 {
             self.group.pending = None;
         }
-        let patience = ms(300) + ms(600).mul_f64(self.random.fraction());
-        self.schedule.at(self.now.plus(patience), RoleSimulationEvent::Elect);
-    }
-
-    pub fn random_below(&mut self, bound: usize) -> usize {
-        (self.random.fraction() * bound as f64) as usize
+        let patience = ms(300) + ms(600).mul_f64(self.world.random.fraction());
+        self.schedule.at(self.world.now().plus(patience), RoleSimulationEvent::Elect);
     }
 
     pub fn is_leader(&self, machine: usize) -> bool {
-        self.lead.as_ref().is_some_and(|lead| lead.machine == machine)
+        self.world.leader() == Some(self.machines[machine].id)
     }
 
     pub(super) fn new_machine(&mut self, role: NodeRole) -> Node {
-        let id = NodeId::generate(&mut self.random);
+        let id = NodeId::generate(&mut self.world.ids);
         let index = self.machines.len();
         let addr = SocketAddr::from(([10, 0, (index >> 8) as u8, index as u8], 2377));
         self.machines.push(RoleMachine { id, addr, up: true, seen: true, raft_id: None });
@@ -90,6 +86,6 @@ impl RoleSimulation {
     }
 
     pub(super) fn user_writes(&mut self, changes: Vec<ProposedChange>) -> bool {
-        self.lead.is_some() && self.has_majority() && self.apply(changes).is_ok()
+        self.world.leader().is_some() && self.has_majority() && self.apply(changes).is_ok()
     }
 }

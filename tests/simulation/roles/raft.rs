@@ -1,11 +1,9 @@
 //! Simulated Raft, as far as it affects roles: elections, replication lag, and commits of membership changes.
 
-use control::ControlTopic;
-use control::machine::{ControlMachine, ControlSettings};
 use model::random::Random;
 
-use super::{RoleLeader, RoleSimulation, RoleSimulationEvent};
-use crate::world::ms;
+use super::{RoleSimulation, RoleSimulationEvent};
+use crate::world::{RandomChoices, ms};
 
 impl RoleSimulation {
     pub(super) fn is_up(&self, raft_id: u64) -> bool {
@@ -16,6 +14,13 @@ impl RoleSimulation {
         self.group.has_majority(&|raft_id| self.is_up(raft_id))
     }
 
+    pub(super) fn end_lead(&mut self) {
+        self.step = None;
+        if let Some(leader) = self.world.leader() {
+            self.world.stop_leader(leader);
+        }
+    }
+
     pub(super) fn elect(&mut self) {
         if self.group.leader.is_some() {
             return;
@@ -24,34 +29,30 @@ impl RoleSimulation {
         let able: Vec<u64> =
             seats.iter().filter(|(id, seat)| seat.voter && self.is_up(**id)).map(|(id, _)| *id).collect();
         if able.is_empty() || !self.has_majority() {
-            self.schedule.at(self.now.plus(ms(100)), RoleSimulationEvent::Elect);
+            self.schedule.at(self.world.now().plus(ms(100)), RoleSimulationEvent::Elect);
             return;
         }
-        self.group.leader = Some(able[self.random_below(able.len())]);
-        self.group.term += 1;
+        self.group.leader = Some(able[self.world.random.below(able.len())]);
         self.begin_lead();
     }
 
     pub(super) fn begin_lead(&mut self) {
         let leader = self.group.leader.expect("there is a leader");
         let machine = self.machines.iter().position(|machine| machine.raft_id == Some(leader));
-        let (machine, term) = (machine.expect("the leader runs on a machine"), self.group.term);
+        self.world.elect(self.machines[machine.expect("the leader runs on a machine")].peer());
         self.lag.clear();
-        let me = self.machines[machine].peer();
-        let settings = ControlSettings { topics: &[ControlTopic::Roles], ..ControlSettings::new(me) };
-        let control = ControlMachine::new(settings, &self.store.snapshot(), self.now);
-        self.lead = Some(RoleLeader { term, machine, control, step: None });
+        let term = self.world.term();
         // The first entry of the new leader also commits the pending change of the previous leader.
-        self.schedule.at(self.now.plus(ms(20)), RoleSimulationEvent::Commit { term });
-        self.schedule.at(self.now.plus(ms(20)), RoleSimulationEvent::Turn);
+        self.schedule.at(self.world.now().plus(ms(20)), RoleSimulationEvent::Commit { term });
+        self.schedule.at(self.world.now().plus(ms(20)), RoleSimulationEvent::Turn);
     }
 
     pub(super) fn commit(&mut self, term: u64) {
-        if self.group.term != term || self.group.leader.is_none() || self.group.pending.is_none() {
+        if self.world.term() != term || self.group.leader.is_none() || self.group.pending.is_none() {
             return;
         }
         if !self.has_majority() {
-            self.schedule.at(self.now.plus(ms(100)), RoleSimulationEvent::Commit { term });
+            self.schedule.at(self.world.now().plus(ms(100)), RoleSimulationEvent::Commit { term });
             return;
         }
         self.group.committed = self.group.pending.take().expect("a change is pending");
@@ -68,7 +69,7 @@ impl RoleSimulation {
     /// Reduces the replication lag of all available members.
     pub(super) fn replicate(&mut self) {
         for raft_id in self.group.seats().into_keys() {
-            let caught_up = (self.random.fraction() * 600.0) as u64;
+            let caught_up = (self.world.random.fraction() * 600.0) as u64;
             let up = self.is_up(raft_id);
             let lag = self.lag.entry(raft_id).or_default();
             *lag = match *lag {

@@ -5,7 +5,7 @@ use model::object::NodeRole;
 
 use super::RoleSimulation;
 use crate::world::durations::DurationSummary;
-use crate::world::{ms, seconds, seeds};
+use crate::world::{RandomChoices, ms, seconds, seeds};
 
 #[test]
 fn requested_roles_are_applied() {
@@ -15,8 +15,9 @@ fn requested_roles_are_applied() {
             let mut took = Vec::new();
             let mut roles = RoleSimulation::new(seed, managers, workers);
             for _ in 0..20 {
-                let machine = roles.random_below(managers + workers);
-                let role = if roles.random_below(2) == 0 { NodeRole::Manager } else { NodeRole::Worker };
+                let machine = roles.world.random.below(managers + workers);
+                let role =
+                    if roles.world.random.below(2) == 0 { NodeRole::Manager } else { NodeRole::Worker };
                 roles.request_role(machine, role);
                 let done = roles.run_until(seconds(10), |roles| roles.unfulfilled().is_empty());
                 took.push(done.unwrap_or_else(|| panic!("after 10 s: {:?}", roles.unfulfilled())));
@@ -38,7 +39,7 @@ fn raft_group_survives_random_role_changes() {
             let mut happened = [0; 8];
             for _ in 0..150 {
                 happened[random_role_event(&mut roles)] += 1;
-                let wait = roles.random_below(2_500) as u64;
+                let wait = roles.world.random.below(2_500) as u64;
                 roles.run(ms(wait));
             }
             roles.refused_percent = 0.0;
@@ -61,8 +62,8 @@ fn raft_group_survives_random_role_changes() {
 
 /// Performs a random operation or fault and returns its kind, or 0 if it had no effect.
 fn random_role_event(roles: &mut RoleSimulation) -> usize {
-    let machine = roles.random_below(roles.machines.len());
-    let kind = roles.random_below(12);
+    let machine = roles.world.random.below(roles.machines.len());
+    let kind = roles.world.random.below(12);
     let came_of_it = match kind {
         0..=2 => roles.request_role(machine, NodeRole::Manager),
         3..=5 => roles.request_role(machine, NodeRole::Worker),

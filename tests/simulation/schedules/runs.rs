@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use model::object::cluster::Authority;
 use model::object::lifecycle::RestartPolicy;
-use model::object::sensitive::Sensitive;
-use model::object::{Cluster, ClusterId, NodeState, ServiceMode, ServiceSpec, TaskState};
+use model::object::{Cluster, NodeState, ServiceMode, ServiceSpec, TaskState};
 use store::{ObjectWrite, ProposedChange};
 
 use super::{ONE_TASK, spec};
 use crate::services::cluster::ServiceWorld;
 use crate::services::worker::TaskBehaviour;
+use crate::world::fixtures::new_cluster;
 use crate::world::seconds;
 
 const EVERY_MINUTE: (&str, &str) = ("swarm.schedule", "* * * * *");
@@ -101,8 +100,7 @@ fn run_completes_its_tasks_step_by_step_and_old_tasks_are_deleted() {
 fn labels_of_another_scheduler_only_start_runs_while_the_setting_is_on() {
     let labels = [("swarm.cronjob.enable", "true"), ("swarm.cronjob.schedule", "0 * * * * *")];
     let mut world = world(spec("job", ServiceMode::Replicated { replicas: 0 }, &labels), seconds(30), 0);
-    let none = || Sensitive::new(String::new());
-    let cluster = Cluster::new(ClusterId(1), Authority::new(String::new(), none(), none(), none()));
+    let cluster = new_cluster();
     world.write(vec![ProposedChange::Cluster(ObjectWrite::create(cluster))]).unwrap();
     for (is_on, expected, running) in [(false, "", 0), (true, "complete 1, running 1", 1), (false, "", 0)] {
         let mut cluster = Cluster::clone(world.store.snapshot().cluster().unwrap());

@@ -2,79 +2,70 @@
 //! is followed by checks.
 
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
 use control::ControlTopic;
 use control::load::LeaderLoad;
-use control::machine::{ControlMachine, ControlSettings};
-use control::topic::{ControlEffect, ControlEvent, ControlView, EffectEvent, SessionEvent, SessionId};
+use control::topic::{ControlEffect, ControlEvent, EffectEvent, SessionEvent, SessionId};
 use model::object::group::is_member_ready;
 use model::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Version};
-use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
 use model::wire::assignment::TaskReport;
-use store::{ClusterStore, Proposal, ProposedChange, Rejection};
+use store::{ProposedChange, Rejection};
 
 use super::worker::{SimulatedWorker, TaskBehaviour};
 use crate::invariants::data_stays::DataNodes;
-use crate::world::control::{DECISIONS_PER_MOMENT_MAX, next_decision, peer};
+use crate::world::fixtures::{LEADER, peer};
+use crate::world::{DecidedProposal, LeaderObservations, Simulation, World};
 
-const EPOCH: Timestamp = Timestamp(1_800_000_000_000_000_000);
 /// Maximum time until a cluster must converge.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(3600);
 /// Interval of full passes. They never happen, because they would hide a missing wake-up of the planner.
 const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
+/// A `World` with simulated workers. Tests use `write` instead of `World::commit`, because it checks the invariants.
 pub struct ServiceWorld {
-    pub store: ClusterStore,
-    pub control: ControlMachine,
+    pub world: World,
     pub load: LeaderLoad,
     /// Effects that the leader has requested, and that the test has not carried out yet.
     pub effects: Vec<ControlEffect>,
-    pub now: Timestamp,
     pub nodes: BTreeMap<String, NodeId>,
     pub images: BTreeMap<String, TaskBehaviour>,
     /// Minimum and maximum number of tasks of each service that served at the same time, since `forget_served`.
     pub served: BTreeMap<ServiceId, (usize, usize)>,
     pub(super) workers: BTreeMap<NodeId, SimulatedWorker>,
     pub data: DataNodes,
-    pub(super) random: SeededRandom,
-    index: u64,
-    settings: ControlSettings,
-    /// Interval of failing proposals: with 5, about one of five proposals is not written. 0 disables failures.
-    pub failing: u64,
     /// `false` if the other managers respond late to the leader.
     pub has_majority: bool,
     pub passes: usize,
     /// Number of changes in the largest proposal.
     pub largest: usize,
+    /// Time of the next event on a worker.
+    workers_next_at: Option<Timestamp>,
 }
 
 impl ServiceWorld {
     pub fn new(seed: u64) -> Self {
-        let store = ClusterStore::new();
-        let topics = &[ControlTopic::Services, ControlTopic::Rollouts, ControlTopic::Maintenance]; // the tests set the states of the nodes
-        let settings =
-            ControlSettings { topics, full_pass_period: NEVER, ..ControlSettings::new(peer(NodeId(0))) };
+        let mut world = World::new(seed, "services");
+        // The tests set the states of the nodes.
+        world.settings.topics = &[ControlTopic::Services, ControlTopic::Rollouts, ControlTopic::Maintenance];
+        world.settings.full_pass_period = NEVER;
+        world.elect(peer(LEADER));
         Self {
-            control: ControlMachine::new(settings, &store.snapshot(), Monotonic::default()),
-            store,
+            world,
             load: LeaderLoad::default(),
             effects: Vec::new(),
-            now: EPOCH,
             nodes: BTreeMap::new(),
             images: BTreeMap::new(),
             served: BTreeMap::new(),
             workers: BTreeMap::new(),
             data: DataNodes::default(),
-            random: SeededRandom::new(seed, "services"),
-            index: 0,
-            settings,
-            failing: 0,
             has_majority: true,
             passes: 0,
             largest: 0,
+            workers_next_at: None,
         }
     }
 
@@ -88,12 +79,12 @@ impl ServiceWorld {
     }
 
     pub fn report(&mut self, event: EffectEvent) {
-        self.control.receive(ControlEvent::Effect(event));
+        self.world.notify(ControlEvent::Effect(event));
     }
 
     /// Returns `true` if no decision is due before the next event.
     pub fn is_idle(&self) -> bool {
-        self.control.next_at(self.monotonic()).is_some_and(|at| at.since(self.monotonic()) > NEVER / 2)
+        self.next_at(LEADER).is_some_and(|at| at.since(self.now()) > NEVER / 2)
     }
 
     pub fn service(&self, name: &str) -> Arc<Service> {
@@ -104,7 +95,7 @@ impl ServiceWorld {
     pub fn new_leader(&mut self) {
         self.load.clear();
         self.effects.clear();
-        self.control = ControlMachine::new(self.settings, &self.store.snapshot(), self.monotonic());
+        self.world.elect(peer(LEADER));
     }
 
     /// Replaces the leader with one that changes at most `tasks_max` tasks per decision.
@@ -124,78 +115,61 @@ impl ServiceWorld {
     }
 
     fn run_while(&mut self, duration: Duration, continues: impl Fn(&Self) -> bool) {
-        let until = self.now.plus(duration);
+        let until = self.world.wall().plus(duration);
         loop {
-            let of_workers = self.step();
-            if self.now >= until || !continues(self) {
+            self.run_leader(LEADER).unwrap();
+            if self.world.wall() >= until || !continues(self) {
                 return;
             }
-            self.now = self.next_event(of_workers).map_or(until, |next| next.min(until));
+            self.advance_wall_to(self.next_event().map_or(until, |next| next.min(until)));
         }
     }
 
     /// Runs the cluster until no task changes within the next hour. Returns `false` if this takes more than an hour.
     /// Does not wait for the end of a rollout's step.
     pub fn settle(&mut self) -> bool {
-        let until = self.now.plus(SETTLE_TIME_MAX);
+        let until = self.world.wall().plus(SETTLE_TIME_MAX);
         loop {
-            let of_workers = self.step();
-            let of_tasks = of_workers.into_iter().chain(self.control.planner().next_at()).min();
-            if of_tasks.is_none_or(|next| next > self.now.plus(SETTLE_TIME_MAX)) {
+            self.run_leader(LEADER).unwrap();
+            let of_tasks = self.workers_next_at.into_iter().chain(self.control().planner().next_at()).min();
+            if of_tasks.is_none_or(|next| next > self.world.wall().plus(SETTLE_TIME_MAX)) {
                 return true;
             }
-            match self.next_event(of_workers) {
-                Some(next) if next <= until => self.now = next,
+            match self.next_event() {
+                Some(next) if next <= until => self.advance_wall_to(next),
                 Some(_) | None => return false,
             }
         }
     }
 
-    /// Processes everything that is due now, and returns the time of the next event on a worker.
-    fn step(&mut self) -> Option<Timestamp> {
-        for _ in 0..DECISIONS_PER_MOMENT_MAX {
-            let next = self.run_workers();
-            if self.pass().is_none() {
-                return next;
-            }
-        }
-        panic!("decisions cause each other endlessly at {}", self.now);
+    fn advance_wall_to(&mut self, at: Timestamp) {
+        self.world.advance_to(Monotonic(at.since(self.world.epoch)));
     }
 
-    fn next_event(&self, of_workers: Option<Timestamp>) -> Option<Timestamp> {
-        let due = self.control.next_at(self.monotonic()).map(|at| EPOCH.plus(at.0));
-        of_workers.into_iter().chain(due).min()
+    fn next_event(&self) -> Option<Timestamp> {
+        let due = self.next_at(LEADER).map(|at| self.epoch.plus(at.0));
+        self.workers_next_at.into_iter().chain(due).min()
     }
 
     /// Makes the next decision, writes it, and returns its proposals. Returns `None` if no decision is due.
     pub fn pass(&mut self) -> Option<Vec<Vec<ProposedChange>>> {
-        let view = ControlView {
-            load: self.load.clone(),
+        let observed = LeaderObservations {
+            load: Some(&self.load),
             has_majority: self.has_majority,
-            ..ControlView::new(&self.store, self.monotonic(), self.now)
+            ..Default::default()
         };
-        let (decision, _) = next_decision(&mut self.control, &view, &mut self.random)?;
+        let decision = self.world.decide(LEADER, observed)?;
         self.passes += 1;
+        self.largest = decision.proposals.iter().map(Vec::len).fold(self.largest, usize::max);
         self.effects.extend(decision.effects);
-        for changes in &decision.proposals {
-            self.largest = self.largest.max(changes.len());
-            let fails = self.failing > 0 && self.random.next_u64().is_multiple_of(self.failing);
-            let is_written = !fails && self.write(changes.clone()).is_ok();
-            self.control.proposal_ended(&self.store, changes, is_written);
-        }
+        self.end_due_proposals(LEADER);
         Some(decision.proposals)
     }
 
     pub fn write(&mut self, changes: Vec<ProposedChange>) -> Result<Version, Rejection> {
-        self.index += 1;
-        let proposal = Proposal { id: self.index, at: self.now, changes: changes.clone() };
-        let outcome = self.store.apply(self.index, proposal);
+        let outcome = self.world.commit(changes.clone());
         self.check(&changes);
         outcome
-    }
-
-    pub fn monotonic(&self) -> Monotonic {
-        Monotonic(self.now.since(EPOCH))
     }
 
     /// Updates the tasks on all ready nodes, and returns the time of the next change.
@@ -222,14 +196,14 @@ impl ServiceWorld {
                     .member_tasks(task)
                     .filter(|member| member.should_run() && is_member_ready(&member.status));
                 let (news, at) =
-                    worker.step(task, &behaviour, ready.count() == task.members().len(), self.now);
+                    worker.step(task, &behaviour, ready.count() == task.members().len(), self.world.wall());
                 if let Some(status) = news {
                     self.data
                         .check(&tables, task, *node, status.state)
                         .unwrap_or_else(|broken| panic!("{broken}"));
-                    let (from, reports) =
-                        (SessionId { node: *node, session: 0 }, vec![TaskReport { task: task.id, status }]);
-                    self.control.receive(ControlEvent::Session(SessionEvent::Reports {
+                    let from = SessionId { node: *node, session: 0 };
+                    let reports = vec![TaskReport { task: task.id, status }];
+                    self.world.notify(ControlEvent::Session(SessionEvent::Reports {
                         from,
                         number: 0,
                         reports,
@@ -239,6 +213,35 @@ impl ServiceWorld {
             }
         }
         next
+    }
+}
+
+impl Simulation for ServiceWorld {
+    fn world(&mut self) -> &mut World {
+        &mut self.world
+    }
+
+    fn decide(&mut self, _leader: NodeId) -> bool {
+        self.workers_next_at = self.run_workers();
+        self.pass().is_some()
+    }
+
+    fn write_proposal(&mut self, proposal: DecidedProposal) -> bool {
+        self.write(proposal.changes).is_ok()
+    }
+}
+
+impl Deref for ServiceWorld {
+    type Target = World;
+
+    fn deref(&self) -> &World {
+        &self.world
+    }
+}
+
+impl DerefMut for ServiceWorld {
+    fn deref_mut(&mut self) -> &mut World {
+        &mut self.world
     }
 }
 

@@ -1,6 +1,6 @@
 //! Simulation of services in virtual time, with the real control loop, the real store and simulated workers.
 //!
-//! - `cluster`: the cluster, its time, and the invariants that are checked after every write.
+//! - `cluster`: the world with its workers. `rules`: the invariants that are checked after every write.
 //! - `operations`: what users and faults do to the cluster.
 //! - `worker`: simulated worker. The image of a task determines its behaviour.
 //! - `traffic`: requests, and the gates of rollouts.

@@ -69,7 +69,7 @@ pub fn run_on_small_network(seed: u64) {
         resolve(&world, &mut spec).expect("the network exists");
         world.create_service(spec);
     }
-    world.failing = [0, 0, 3, 10][(seed % 4) as usize];
+    world.faults.failing = [0, 0, 3, 10][(seed % 4) as usize];
     for _ in 0..40 {
         let name = NAMES[below(3) as usize];
         match below(6) {
@@ -92,7 +92,7 @@ pub fn run_on_small_network(seed: u64) {
         }
         world.run(Duration::from_millis([0, 100, 1_000, 10_000][below(4) as usize]));
     }
-    world.failing = 0;
+    world.faults.failing = 0;
     let running = |world: &ServiceWorld| {
         let tables = world.store.snapshot();
         tables

@@ -1,19 +1,17 @@
 //! The maximum age of nodes in scenarios. The script takes the place of the admin's program.
 
 use control::topic::{AdminProgramError, ControlEffect, EffectEvent};
-use model::object::cluster::Authority;
-use model::object::sensitive::Sensitive;
-use model::object::{Cluster, ClusterId, NodeAvailability};
+use model::object::{Cluster, NodeAvailability};
 use model::policy::node_age::{MAX_AGE_LABEL, REPLACE_PROGRAM_LABEL};
 use store::{ObjectWrite, ProposedChange};
 
 use super::cluster::ServiceWorld;
+use crate::world::fixtures::new_cluster;
 
 /// Runs `max-age DURATION` or `max-age off`.
 pub fn set_max(world: &mut ServiceWorld, age: &str) {
     let stored = world.store.snapshot().cluster().map(|cluster| Cluster::clone(cluster));
-    let none = || Sensitive::new(String::new());
-    let new = Cluster::new(ClusterId(1), Authority::new(String::new(), none(), none(), none()));
+    let new = new_cluster();
     let mut cluster = stored.clone().unwrap_or(new);
     cluster.spec.labels =
         [(MAX_AGE_LABEL.into(), age.into()), (REPLACE_PROGRAM_LABEL.into(), "/replace".into())].into();

@@ -1,8 +1,5 @@
 //! Operations of users and faults in the simulation of services.
 
-use std::sync::Arc;
-
-use model::object::service::JobStatus;
 use model::object::{
     LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, Service, ServiceId, ServiceSpec, Task,
     VolumeCopy,
@@ -11,6 +8,7 @@ use store::{ObjectWrite, ProposedChange};
 
 use super::cluster::ServiceWorld;
 use super::worker::SimulatedWorker;
+use crate::world::fixtures::update_spec;
 
 impl ServiceWorld {
     pub fn add_node(&mut self, name: &str, edit: impl FnOnce(&mut Node)) {
@@ -35,7 +33,7 @@ impl ServiceWorld {
         let before = node.status.state;
         edit(&mut node);
         if node.status.state != before {
-            node.status.since = self.now;
+            node.status.since = self.world.wall();
         }
         self.write(vec![ProposedChange::Node(ObjectWrite::update(node))]).expect("the node has not changed");
     }
@@ -49,22 +47,14 @@ impl ServiceWorld {
     }
 
     pub fn create_service(&mut self, spec: ServiceSpec) {
-        let service = Service::new(ServiceId::generate(&mut self.random), spec, self.now);
+        let service = Service::new(ServiceId::generate(&mut self.world.ids), spec, self.world.wall());
         self.write(vec![ProposedChange::Service(ObjectWrite::create(service))])
             .expect("the service does not exist yet");
     }
 
-    /// Changes the spec of a service like a user: clears the update status, and starts a job again.
     pub fn update_service(&mut self, name: &str, edit: impl FnOnce(&mut ServiceSpec)) {
-        let now = self.now;
-        self.edit_service(name, |service| {
-            let mut spec = ServiceSpec::clone(service.spec());
-            edit(&mut spec);
-            service.replace_spec(Arc::new(spec), now);
-            service.update = None;
-            service.job =
-                service.job.map(|job| JobStatus { iteration: job.iteration + 1, last_execution: now });
-        });
+        let now = self.world.wall();
+        self.edit_service(name, |service| update_spec(service, now, edit));
     }
 
     pub fn edit_service(&mut self, name: &str, edit: impl FnOnce(&mut Service)) {
@@ -88,7 +78,7 @@ impl ServiceWorld {
 
     pub fn kill(&mut self, task: &Task) {
         if let Some(worker) = task.node.and_then(|node| self.workers.get_mut(&node)) {
-            worker.kill(task.id, self.now);
+            worker.kill(task.id, self.world.wall());
         }
     }
 

@@ -13,12 +13,13 @@ use model::policy::data::WRITERS_LABEL;
 use model::policy::dependency::AFTER_LABEL;
 use model::policy::group::WITH_LABEL;
 use model::policy::slot_order::ORDER_LABEL;
-use model::random::{Random, SeededRandom};
+use model::random::SeededRandom;
 use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::cluster::{ServiceWorld, serves};
 use super::worker::TaskBehaviour;
 use super::{networks, show};
+use crate::world::RandomChoices;
 
 const NODES: usize = 4;
 const NOTHING: Option<Vec<Vec<ProposedChange>>> = Some(Vec::new());
@@ -55,23 +56,18 @@ impl RandomOperations {
         Self { world, random: SeededRandom::new(seed, "chaos"), services: Vec::new() }
     }
 
-    fn below(&mut self, limit: usize) -> usize {
-        (self.random.next_u64() % limit as u64) as usize
-    }
-
-    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.below(from.len())]
-    }
-
     /// Performs one random operation or fault, and runs the cluster for a random time.
     pub fn act(&mut self) {
-        let node = format!("n{}", self.below(NODES));
-        match self.below(14) {
+        let node = format!("n{}", self.random.below(NODES));
+        match self.random.below(14) {
             0 | 1 if self.services.len() < 4 => self.create(),
             0..=4 if !self.services.is_empty() => self.update(),
             5 => {
-                let to =
-                    self.pick(&[NodeAvailability::Active, NodeAvailability::Pause, NodeAvailability::Drain]);
+                let to = self.random.pick(&[
+                    NodeAvailability::Active,
+                    NodeAvailability::Pause,
+                    NodeAvailability::Drain,
+                ]);
                 self.world.edit_node(&node, |node| node.spec.availability = to);
             }
             6 => self.go_down(&node),
@@ -79,9 +75,9 @@ impl RandomOperations {
             8 => self.kill(),
             9 => self.world.new_leader(),
             10 if !self.services.is_empty() => {
-                let service = self.below(self.services.len());
+                let service = self.random.below(self.services.len());
                 let name = self.services[service].clone();
-                match self.below(3) {
+                match self.random.below(3) {
                     0 => {
                         self.world.edit_service(&name, |service| service.removed = true);
                         self.services.remove(service);
@@ -90,7 +86,7 @@ impl RandomOperations {
                 }
             }
             11 => {
-                let value = self.pick(&["a", "b"]);
+                let value = self.random.pick(&["a", "b"]);
                 self.world
                     .edit_node(&node, |node| drop(node.spec.labels.insert("zone".into(), value.into())));
             }
@@ -98,7 +94,7 @@ impl RandomOperations {
             13 if !self.services.is_empty() => self.add_member(),
             _ => {}
         }
-        let pause = Duration::from_millis(self.pick(&[0, 50, 500, 1500, 5000]));
+        let pause = Duration::from_millis(self.random.pick(&[0, 50, 500, 1500, 5000]));
         self.world.run(pause);
         self.expect_one_replica_per_copy();
     }
@@ -120,7 +116,8 @@ impl RandomOperations {
 
     /// Pauses the update of a service, or resumes a paused one.
     fn pause_or_resume(&mut self) {
-        let (service, now) = (self.below(self.services.len()), self.world.now);
+        let service = self.random.below(self.services.len());
+        let now = self.world.wall();
         self.world.edit_service(&self.services[service], |service| {
             let Some(update) = &mut service.update else { return };
             if !update.pause("alice", now) {
@@ -131,7 +128,7 @@ impl RandomOperations {
 
     fn go_down(&mut self, node: &str) {
         self.world.edit_node(node, |node| node.status.state = NodeState::Down);
-        if self.below(2) == 0 {
+        if self.random.below(2) == 0 {
             self.world.crash_node(node); // otherwise, the node is only disconnected and its tasks continue to run
         }
     }
@@ -141,7 +138,7 @@ impl RandomOperations {
         let running: Vec<_> =
             tables.tasks.iter().filter(|task| task.status.state == TaskState::Running).collect();
         if !running.is_empty() {
-            let task = running[self.below(running.len())];
+            let task = running[self.random.below(running.len())];
             self.world.kill(task);
         }
     }
@@ -151,57 +148,62 @@ impl RandomOperations {
         if self.services.contains(&name) {
             return;
         }
-        let at_a_time = self.below(3) as u64 + 1;
-        let mode = match self.below(6) {
+        let at_a_time = self.random.below(3) as u64 + 1;
+        let mode = match self.random.below(6) {
             0 => ServiceMode::Global,
             1 => ServiceMode::ReplicatedJob { concurrent_max: at_a_time, completions: 5 },
             2 => ServiceMode::GlobalJob,
-            _ => ServiceMode::Replicated { replicas: self.below(8) as u64 },
+            _ => ServiceMode::Replicated { replicas: self.random.below(8) as u64 },
         };
         let mut spec = ServiceSpec { name: name.clone(), mode, ..ServiceSpec::default() };
-        spec.task.container.image = if mode.is_job() { "work".into() } else { self.pick(&GOOD).into() };
+        spec.task.container.image =
+            if mode.is_job() { "work".into() } else { self.random.pick(&GOOD).into() };
         spec.task.restart = Some(RestartPolicy {
-            delay: Some(Duration::from_millis(self.pick(&[0, 200, 2000]))),
+            delay: Some(Duration::from_millis(self.random.pick(&[0, 200, 2000]))),
             delay_max: Some(Duration::from_secs(5)),
             ..RestartPolicy::default()
         });
-        if self.below(2) == 0 && !mode.is_job() {
+        if self.random.below(2) == 0 && !mode.is_job() {
             spec.update = Some(UpdateConfig {
                 parallelism: at_a_time - 1,
-                delay: Duration::from_millis(self.pick(&[0, 0, 1000])),
-                failure_action: Some(self.pick(&[
+                delay: Duration::from_millis(self.random.pick(&[0, 0, 1000])),
+                failure_action: Some(self.random.pick(&[
                     FailureAction::Pause,
                     FailureAction::Continue,
                     FailureAction::Rollback,
                 ])),
                 monitor: Some(Duration::from_secs(2)),
-                failure_ratio_max: Ratio::new(self.pick(&[0.0, 0.3, 1.0])).unwrap_or_default(),
-                order: Some(self.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst])),
-                progress_deadline: (self.below(2) == 0).then_some(Duration::from_secs(20)),
-                healthy_min: Some(Duration::from_millis(self.pick(&[0, 500]))),
+                failure_ratio_max: Ratio::new(self.random.pick(&[0.0, 0.3, 1.0])).unwrap_or_default(),
+                order: Some(self.random.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst])),
+                progress_deadline: (self.random.below(2) == 0).then_some(Duration::from_secs(20)),
+                healthy_min: Some(Duration::from_millis(self.random.pick(&[0, 500]))),
             });
-            spec.rollback = spec.update.clone().filter(|_| self.below(2) == 0);
+            spec.rollback = spec.update.clone().filter(|_| self.random.below(2) == 0);
         }
-        spec.task.networks = match self.below(4) {
+        spec.task.networks = match self.random.below(4) {
             0 => attached(&["front"]),
             1 => attached(&["back", "front"]),
             _ => Vec::new(),
         };
-        if self.below(3) == 0 {
-            let source =
-                self.pick(&["data", "data-{{.Service.Name}}", "data-{{.Service.Name}}-{{.Task.Slot}}"]);
+        if self.random.below(3) == 0 {
+            let source = self.random.pick(&[
+                "data",
+                "data-{{.Service.Name}}",
+                "data-{{.Service.Name}}-{{.Task.Slot}}",
+            ]);
             spec.task.container.mounts = vec![Mount { source: source.into(), ..Mount::default() }];
             if at_a_time == 1 {
                 spec.labels.insert(WRITERS_LABEL.into(), "many".into());
             }
         }
         networks::resolve(&self.world, &mut spec).expect("both networks exist");
-        if self.below(2) == 0 && !self.services.is_empty() {
-            let other = self.below(self.services.len());
+        if self.random.below(2) == 0 && !self.services.is_empty() {
+            let other = self.random.below(self.services.len());
             let other = self.world.service(&self.services[other]);
-            let condition = match other.spec().mode.is_job() {
-                true => "completed",
-                false => self.pick(&["started", "healthy"]),
+            let condition = if other.spec().mode.is_job() {
+                "completed"
+            } else {
+                self.random.pick(&["started", "healthy"])
             };
             spec.labels.insert(AFTER_LABEL.into(), format!("{}:{condition}", other.name()));
         }
@@ -213,18 +215,19 @@ impl RandomOperations {
     }
 
     fn add_member(&mut self) {
-        let main = self.below(self.services.len());
+        let main = self.random.below(self.services.len());
         let main = self.world.service(&self.services[main]);
-        let (name, mode) = (format!("m{}", self.world.store.snapshot().version.0), main.spec().mode);
+        let name = format!("m{}", self.world.store.snapshot().version.0);
+        let mode = main.spec().mode;
         if mode.is_job() || main.spec().policy().group.is_member() {
             return;
         }
         let labels = [(WITH_LABEL.into(), main.name().into())].into();
         let mut spec = ServiceSpec { name: name.clone(), mode, labels, ..ServiceSpec::default() };
-        spec.task.container.image = self.pick(&GOOD).into();
+        spec.task.container.image = self.random.pick(&GOOD).into();
         spec.task.restart.clone_from(&main.spec().task.restart);
         spec.update.clone_from(&main.spec().update);
-        if self.below(3) == 0 {
+        if self.random.below(3) == 0 {
             let source = "data-{{.Service.Name}}-{{.Task.Slot}}".into();
             spec.task.container.mounts = vec![Mount { source, ..Mount::default() }];
         }
@@ -233,10 +236,11 @@ impl RandomOperations {
     }
 
     fn update(&mut self) {
-        let service = self.below(self.services.len());
+        let service = self.random.below(self.services.len());
         let name = self.services[service].clone();
-        let image = if self.below(3) == 0 { self.pick(&BAD) } else { self.pick(&GOOD) };
-        let (replicas, what) = (self.below(8) as u64, self.below(3));
+        let image = if self.random.below(3) == 0 { self.random.pick(&BAD) } else { self.random.pick(&GOOD) };
+        let replicas = self.random.below(8) as u64;
+        let what = self.random.below(3);
         self.world.update_service(&name, |spec| match (what, spec.mode) {
             (0, ServiceMode::Replicated { .. }) => spec.mode = ServiceMode::Replicated { replicas },
             (1, mode) if !mode.is_job() => {
@@ -252,7 +256,7 @@ impl RandomOperations {
 
     /// Ends all faults, and changes all services so that their tasks can run.
     pub fn heal(&mut self) {
-        self.world.failing = 0;
+        self.world.faults.failing = 0;
         for node in 0..NODES {
             self.world.edit_node(&format!("n{node}"), |node| {
                 node.status.state = NodeState::Ready;
@@ -293,7 +297,7 @@ impl RandomOperations {
         assert!(self.world.settle(), "the cluster does not converge:\n{}", self.describe());
         let tables = self.world.store.snapshot();
         assert_eq!(tables.services.len(), self.services.len(), "removed services must not exist");
-        let (mut tasks, mut services) = self.world.control.planner().known();
+        let (mut tasks, mut services) = self.world.control().planner().known();
         tasks.retain(|task| tables.tasks.get(*task).is_none());
         services.retain(|service| tables.services.get(*service).is_none());
         assert!(
@@ -350,7 +354,7 @@ impl RandomOperations {
     pub fn expect_nothing_to_do(&mut self) {
         // A full pass can still remove old specs that no task uses.
         let before = self.world.store.snapshot();
-        self.world.control.request_full_pass();
+        self.world.control_mut().request_full_pass();
         for change in self.world.pass().expect("a full pass is due").concat() {
             let ProposedChange::Service(ObjectWrite::Update { value, .. }) = change else {
                 panic!("{change:?}")
@@ -362,7 +366,7 @@ impl RandomOperations {
         while let Some(proposals) = self.world.pass() {
             assert!(proposals.is_empty(), "rest of the full pass: {proposals:?}");
         }
-        self.world.control.request_full_pass();
+        self.world.control_mut().request_full_pass();
         assert_eq!(self.world.pass(), NOTHING, "second full pass");
         self.world.new_leader();
         assert_eq!(self.world.pass(), NOTHING, "first pass of a new leader");
@@ -395,7 +399,7 @@ fn decided_max(seed: u64) -> usize {
 pub fn run_with_faults(seed: u64, acts: usize) {
     let mut chaos = RandomOperations::new(seed);
     // With some seeds, a part of the proposals fails because of conflicts.
-    chaos.world.failing = [0, 0, 5, 20][(seed % 4) as usize];
+    chaos.world.faults.failing = [0, 0, 5, 20][(seed % 4) as usize];
     chaos.world.limit_decisions(decided_max(seed));
     for _ in 0..acts {
         chaos.act();
@@ -411,16 +415,16 @@ pub fn run_with_faults(seed: u64, acts: usize) {
 pub fn run_without_faults(seed: u64) {
     let mut chaos = RandomOperations::new(seed);
     chaos.world.limit_decisions(decided_max(seed));
-    let replicas = 2 + chaos.below(7);
-    let parallelism = 1 + chaos.below(3);
-    let order = chaos.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]);
+    let replicas = 2 + chaos.random.below(7);
+    let parallelism = 1 + chaos.random.below(3);
+    let order = chaos.random.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]);
     let mut spec = ServiceSpec { name: "web".into(), ..ServiceSpec::default() };
     spec.mode = ServiceMode::Replicated { replicas: replicas as u64 };
     spec.task.container.image = GOOD[0].into();
     spec.update = Some(UpdateConfig {
         parallelism: parallelism as u64,
         order: Some(order),
-        delay: Duration::from_millis(chaos.pick(&[0, 700])),
+        delay: Duration::from_millis(chaos.random.pick(&[0, 700])),
         ..UpdateConfig::default()
     });
     let is_ordered = seed.is_multiple_of(3);
@@ -430,18 +434,18 @@ pub fn run_without_faults(seed: u64) {
     assert!(chaos.world.settle());
     chaos.world.forget_served();
     for _ in 0..25 {
-        let node = format!("n{}", chaos.below(NODES - 1)); // the last node always remains available
-        match chaos.below(5) {
+        let node = format!("n{}", chaos.random.below(NODES - 1)); // the last node always remains available
+        match chaos.random.below(5) {
             0 => chaos.world.new_leader(),
             1 => chaos.world.edit_node(&node, |node| node.spec.availability = NodeAvailability::Drain),
             2 => chaos.world.edit_node(&node, |node| node.spec.availability = NodeAvailability::Active),
             3 => chaos.world.edit_service("web", |service| service.rebalance_requests += 1),
             _ => {
-                let image = chaos.pick(&GOOD);
+                let image = chaos.random.pick(&GOOD);
                 chaos.world.update_service("web", |spec| spec.task.container.image = image.into());
             }
         }
-        let pause = Duration::from_millis(chaos.pick(&[0, 100, 700, 1100, 3000]));
+        let pause = Duration::from_millis(chaos.random.pick(&[0, 100, 700, 1100, 3000]));
         chaos.world.run(pause);
     }
     assert!(chaos.world.settle());

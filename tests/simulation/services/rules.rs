@@ -68,7 +68,8 @@ impl ServiceWorld {
             );
             let serving = tables.tasks_of_service(service.id).filter(|task| serves(&tables, task)).count();
             let (fewest, most) = self.served.entry(service.id).or_insert((serving, serving));
-            (*fewest, *most) = ((*fewest).min(serving), (*most).max(serving));
+            *fewest = (*fewest).min(serving);
+            *most = (*most).max(serving);
         }
     }
 

@@ -7,7 +7,7 @@ use model::object::container::{ContainerSpec, Mount, MountKind, VolumeOptions};
 use model::object::lifecycle::{Ratio, RestartPolicy, UpdateConfig};
 use model::object::node::{NodeProblem, NodeProblemKind};
 use model::object::ports::{EndpointSpec, PortConfig, PublishMode};
-use model::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
+use model::object::service::NetworkAttachment;
 use model::object::stack::STACK_LABEL;
 use model::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, TaskSlot, TaskSpec};
 use model::policy::data::{COPY_LABEL, LOST_LABEL, WRITERS_LABEL};
@@ -18,6 +18,7 @@ use model::policy::slot_order::ORDER_LABEL;
 use super::cluster::ServiceWorld;
 use super::worker::TaskBehaviour;
 use super::{networks, node_age, reboot, secrets, show, traffic, volumes};
+use crate::world::fixtures::roll_back;
 
 /// Runs a script and returns the output of its commands.
 pub fn run(script: &str) -> Result<String> {
@@ -63,7 +64,7 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         }
         "rollback" => rollback(world, name()?)?,
         "pause-update" | "resume-update" => {
-            let now = world.now;
+            let now = world.wall();
             let mut found = false;
             world.edit_service(name()?, |service| {
                 found = service.update.as_mut().is_some_and(|update| match verb {
@@ -161,13 +162,9 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
 
 /// Restores the previous spec of a service, like `service rollback`.
 fn rollback(world: &mut ServiceWorld, name: &str) -> Result<()> {
-    let now = world.now;
-    let previous = world.service(name).previous.context("the service has no previous spec")?;
-    world.edit_service(name, |service| {
-        service.restore_spec(previous, now);
-        let message = "manually requested rollback";
-        service.update = Some(UpdateStatus::new(UpdateState::RollbackStarted, message, now));
-    });
+    let now = world.wall();
+    world.service(name).previous.context("the service has no previous spec")?;
+    world.edit_service(name, |service| roll_back(service, now));
     Ok(())
 }
 
@@ -262,12 +259,15 @@ fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
         "lost" => drop(spec.labels.insert(LOST_LABEL.into(), value.into())),
         "writers" => drop(spec.labels.insert(WRITERS_LABEL.into(), value.into())),
         "folder" => {
-            let (kind, source, target) = (MountKind::Bind, value.into(), "/folder".into());
+            let kind = MountKind::Bind;
+            let source = value.into();
+            let target = "/folder".into();
             spec.task.container.mounts.push(Mount { kind, source, target, ..Mount::default() });
         }
         "files" => {
-            let (kind, source, target) =
-                (MountKind::Project, format!("{}.{value}", spec.name), "/files".into());
+            let kind = MountKind::Project;
+            let source = format!("{}.{value}", spec.name);
+            let target = "/files".into();
             spec.task.container.mounts.push(Mount { kind, source, target, ..Mount::default() });
         }
         "address" => drop(spec.labels.insert(FIXED_ADDRESS_LABEL.into(), value.into())),
@@ -278,7 +278,8 @@ fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
             let (name, lost) = value.split_once(':').unwrap_or((value, ""));
             let labels = (!lost.is_empty()).then(|| (LOST_LABEL.to_owned(), lost.to_owned()));
             let options = VolumeOptions { labels: labels.into_iter().collect(), ..VolumeOptions::default() };
-            let (source, target) = (name.into(), "/data".into());
+            let source = name.into();
+            let target = "/data".into();
             let mount = Mount { source, target, volume: Some(options), ..Mount::default() };
             spec.task.container.mounts.push(mount);
         }

@@ -13,7 +13,7 @@ use super::cluster::ServiceWorld;
 pub fn create(world: &mut ServiceWorld, name: &str, value: &str) {
     let spec = PayloadSpec { name: name.into(), ..PayloadSpec::default() };
     let value = SensitiveBytes::new(value.into());
-    let secret = Payload::new(id(name), PayloadKind::Secret, spec, value, world.now);
+    let secret = Payload::new(id(name), PayloadKind::Secret, spec, value, world.wall());
     world
         .write(vec![ProposedChange::Payload(ObjectWrite::create(secret))])
         .expect("the secret does not exist yet");
@@ -25,7 +25,7 @@ pub fn rotate(world: &mut ServiceWorld, name: &str, value: &str) -> Result<()> {
     while !rotation.complete {
         let tables = world.store.snapshot();
         let secret = tables.payloads.get(id(name)).context("the secret does not exist")?;
-        let (changes, next) = rotation_rules::step(&tables, secret, &value, &rotation, world.now)?;
+        let (changes, next) = rotation_rules::step(&tables, secret, &value, &rotation, world.wall())?;
         world.write(changes)?;
         rotation = next;
     }

@@ -36,8 +36,8 @@ pub fn tasks(world: &ServiceWorld, name: &str, history: bool) -> Vec<String> {
         }
         line += &format!("  {}", task.node.map_or("-".into(), |node| node_name(world, node)));
         line += &format!("  {}", image(&tables, task));
-        if let Some(at) = task.start_at.filter(|at| *at > world.now) {
-            line += &format!("  starts in {}s", at.since(world.now).as_secs_f64());
+        if let Some(at) = task.start_at.filter(|at| *at > world.wall()) {
+            line += &format!("  starts in {}s", at.since(world.wall()).as_secs_f64());
         }
         if !task.status.error.is_empty() {
             line += &format!("  \"{}\"", task.status.error);
@@ -101,7 +101,7 @@ pub fn unsuitable_nodes(world: &ServiceWorld, name: &str) -> Vec<String> {
 pub fn problems(world: &ServiceWorld, name: &str) -> Vec<String> {
     let view = ProblemView {
         tables: &world.store.snapshot(),
-        now: world.now,
+        now: world.wall(),
         raft: &Default::default(),
         is_reachable: &|_| true,
     };

@@ -51,14 +51,15 @@ impl SimulatedTraffic {
 
     /// Runs the cluster with this traffic.
     pub fn run(&self, world: &mut ServiceWorld, name: &str, duration: Duration) -> RequestCounts {
-        let (mut total, mut failed) = (0, 0);
+        let mut total = 0;
+        let mut failed = 0;
         for _ in 0..duration.as_secs() / LOAD_PERIOD.as_secs() {
             let requests = self.samples(world, name);
             total += requests.iter().map(|sample| sample.requests).sum::<u64>();
             failed += requests.iter().map(|sample| sample.errors).sum::<u64>();
             world.run(LOAD_PERIOD - REPORT_AGE);
             let report = LoadReport { requests, ..LoadReport::default() };
-            world.load.record(NodeId(1), report, &world.store.snapshot(), world.monotonic());
+            world.load.record(NodeId(1), report, &world.store.snapshot(), world.now());
             world.run(REPORT_AGE);
         }
         (total, failed)
@@ -66,7 +67,8 @@ impl SimulatedTraffic {
 
     /// Divides the requests of one period between the versions, like the mesh.
     fn samples(&self, world: &ServiceWorld, name: &str) -> Vec<RequestSample> {
-        let (tables, service) = (world.store.snapshot(), world.service(name));
+        let tables = world.store.snapshot();
+        let service = world.service(name);
         let is_ready = |task: &Task| task.should_run() && serves(&tables, task);
         let ready: Vec<u64> =
             tables.tasks_of_service(service.id).filter(|task| is_ready(task)).map(|task| task.spec).collect();
@@ -84,7 +86,8 @@ impl SimulatedTraffic {
         let sample = |(version, requests): (u64, u64)| {
             let image = service.spec_at(version).and_then(|spec| self.images.get(&spec.task.container.image));
             let image = image.copied().unwrap_or_default();
-            let (errors, time_us) = (requests * image.errors_percent / 100, requests * image.time_ms * 1000);
+            let errors = requests * image.errors_percent / 100;
+            let time_us = requests * image.time_ms * 1000;
             RequestSample {
                 service: service.id,
                 version: Some(version),
@@ -101,7 +104,8 @@ impl SimulatedTraffic {
 
 /// Promotes the rollout like a user. Returns `false` if it is not in a phase that can be promoted.
 pub fn promote(world: &mut ServiceWorld, name: &str) -> bool {
-    let (now, mut is_promoted) = (world.now, false);
+    let now = world.wall();
+    let mut is_promoted = false;
     world.edit_service(name, |service| {
         if let Some(update) = &mut service.update {
             update.resume("alice", now);
@@ -113,7 +117,8 @@ pub fn promote(world: &mut ServiceWorld, name: &str) -> bool {
 
 /// Shows the number of serving tasks of each image, the share of the new tasks, and the state of the update.
 pub fn show(world: &ServiceWorld, name: &str) -> Vec<String> {
-    let (tables, service) = (world.store.snapshot(), world.service(name));
+    let tables = world.store.snapshot();
+    let service = world.service(name);
     let mut images: BTreeMap<&str, usize> = BTreeMap::new();
     for task in tables.tasks_of_service(service.id).filter(|task| task.should_run() && serves(&tables, task))
     {

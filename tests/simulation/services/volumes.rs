@@ -11,13 +11,14 @@ use super::cluster::ServiceWorld;
 
 /// Runs `move VOLUME [NODE]` or `clone VOLUME NODE NAME`. Returns the reason if the job is refused.
 pub fn start(world: &mut ServiceWorld, words: &[&str]) -> Result<Option<Vec<String>>> {
-    let (tables, data) = (world.store.snapshot(), LocalData::Volume(words[0].into()));
+    let tables = world.store.snapshot();
+    let data = LocalData::Volume(words[0].into());
     let copy = tables.copies_of(&data).find(|copy| !copy.is_outdated).context("no current copy")?.clone();
     let kind =
         words.get(2).map_or(VolumeJobKind::Move, |name| VolumeJobKind::Clone { name: name.to_string() });
-    let (id, target) =
-        (VolumeJobId::generate(&mut world.random), words.get(1).map(|node| world.nodes[*node]));
-    match volumes::start(&tables, JobRequest { id, copy, kind, target }, world.now) {
+    let id = VolumeJobId::generate(&mut world.ids);
+    let target = words.get(1).map(|node| world.nodes[*node]);
+    match volumes::start(&tables, JobRequest { id, copy, kind, target }, world.wall()) {
         Ok(changes) => Ok(world.write(changes).map(|_| None)?),
         Err(reason) => Ok(Some(vec![format!("refused: {reason}")])),
     }
@@ -31,7 +32,8 @@ pub fn report_stamp(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
     };
     let slot = rest.first().map_or(Ok(0), |slot| slot.parse())?;
     let stamp = DataStamp { slot, ..DataStamp::new(slot + 1, generation.parse()?) };
-    let (tables, data) = (world.store.snapshot(), LocalData::Volume(volume.to_string()));
+    let tables = world.store.snapshot();
+    let data = LocalData::Volume(volume.to_string());
     if let Some(copy) = tables.copy_on(&data, world.nodes[*node]) {
         let copy = VolumeCopy { expected: stamp.into(), ..VolumeCopy::clone(copy) };
         world.write(vec![ProposedChange::VolumeCopy(ObjectWrite::update(copy))])?;
@@ -46,7 +48,7 @@ pub fn report_stamp(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
 /// Starts all standby copies and moves that are due.
 pub fn start_due_jobs(world: &mut ServiceWorld) -> Result<()> {
     while let Some(changes) =
-        volumes::start_next(&world.store.snapshot(), VolumeJobId::generate(&mut world.random), world.now)
+        volumes::start_next(&world.store.snapshot(), VolumeJobId::generate(&mut world.ids), world.wall())
     {
         world.write(changes)?;
     }
@@ -61,11 +63,11 @@ pub fn steps(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
         let step = match *word {
             "begin" => JobStep::Begin,
             "stop" => JobStep::Stop,
-            "finish" => JobStep::Finish { copied_at: world.now },
+            "finish" => JobStep::Finish { copied_at: world.wall() },
             "fail" => JobStep::Fail("disk full".into()),
             other => bail!("unknown step '{other}'"),
         };
-        let changes = volumes::advance(&world.store.snapshot(), id, step, world.now, &mut world.random);
+        let changes = volumes::advance(&world.store.snapshot(), id, step, world.wall(), &mut world.ids);
         world.write(changes)?;
         let StoredJob { job, copies, .. } = StoredJob::find(&world.store.snapshot(), id).context("no job")?;
         if (job.kind, job.phase) == (VolumeJobKind::Move, VolumeJobPhase::Done) {

@@ -4,35 +4,31 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use control::ControlTopic;
-use control::machine::{ControlMachine, ControlSettings};
 use control::nodes::liveness::SessionActivity;
-use control::topic::{ControlEvent, ControlView, SessionEvent};
+use control::topic::{ControlEvent, SessionEvent};
 use model::limits::FULL_PASS_PERIOD;
-use model::object::cluster::Authority;
 use model::object::node::ManagerRecord;
-use model::object::sensitive::Sensitive;
 use model::object::service::RuntimeKind;
 use model::object::{
-    Cluster, ClusterId, FeatureLevel, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, Service,
-    ServiceId, ServiceMode, ServiceSpec,
+    Cluster, FeatureLevel, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, Service, ServiceId,
+    ServiceMode, ServiceSpec,
 };
-use model::random::{Random, SeededRandom};
-use model::time::{Monotonic, Timestamp};
+use model::random::Random;
 use store::format::{FormatError, encode_proposal, read_tables, write_tables};
 use store::levels::check_features;
 use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 
-use crate::world::control::{DECISIONS_PER_MOMENT_MAX, gossip_node, next_decision, peer};
+use crate::world::fixtures::{gossip_node, new_cluster, peer};
+use crate::world::{DecidedProposal, EPOCH, LeaderObservations, RandomChoices, Simulation, World};
 
 /// The nodes with the IDs up to `MANAGERS` are managers.
 pub const MANAGERS: u128 = 3;
 pub const NODES: u128 = 5;
 const TICK: Duration = Duration::from_millis(500);
-const EPOCH: Timestamp = Timestamp(1_800_000_000_000_000_000);
 
 pub struct VersionedCluster {
-    /// Time by which the wall clocks are ahead of the simulated time, so that days can pass without steps.
-    pub skipped_time: Duration,
+    /// Its store is the store of the last elected manager.
+    pub world: World,
     /// If `false`, proposers do not check the level of the cluster. This is a planted bug.
     pub checks_features: bool,
     nodes: BTreeMap<NodeId, VersionedNode>,
@@ -40,10 +36,7 @@ pub struct VersionedCluster {
     log: Vec<Vec<u8>>,
     /// The newest snapshot of a leader, with its index. Managers that lack entries before it must read it.
     snapshot: (u64, Vec<u8>),
-    leader: Option<(NodeId, ControlMachine)>,
     acknowledged: Vec<ServiceId>,
-    now: Duration,
-    random: SeededRandom,
 }
 
 #[derive(Default)]
@@ -58,8 +51,7 @@ struct VersionedNode {
 
 impl VersionedCluster {
     pub fn new(seed: u64) -> Self {
-        let secret = || Sensitive::new(String::new());
-        let object = Cluster::new(ClusterId(1), Authority::new(String::new(), secret(), secret(), secret()));
+        let object = new_cluster();
         let mut changes = vec![ProposedChange::Cluster(ObjectWrite::create(Cluster {
             level: FeatureLevel::NEWEST,
             ..object
@@ -76,31 +68,26 @@ impl VersionedCluster {
                 VersionedNode { level_max: FeatureLevel::NEWEST, is_up: true, ..Default::default() },
             );
         }
+        let mut world = World::new(seed, "upgrades");
+        world.settings.topics = &[ControlTopic::Nodes, ControlTopic::Upgrades, ControlTopic::Services];
         Self {
-            skipped_time: Duration::ZERO,
+            world,
             checks_features: true,
             nodes,
             log: vec![encode_proposal(&Proposal { id: 1, at: EPOCH, changes })],
             snapshot: (0, Vec::new()),
-            leader: None,
             acknowledged: Vec::new(),
-            now: Duration::ZERO,
-            random: SeededRandom::new(seed, "upgrades"),
         }
     }
 
-    pub fn below(&mut self, limit: u64) -> u64 {
-        self.random.next_u64() % limit
-    }
-
-    /// Returns `true` in one of `cases` calls, at random.
-    pub fn chance(&mut self, cases: u64) -> bool {
-        self.below(cases) == 0
+    /// Advances only the wall clocks, so that days can pass without steps.
+    pub fn skip_time(&mut self, duration: Duration) {
+        self.world.epoch = self.world.epoch.plus(duration);
     }
 
     pub fn shuffled_nodes(&mut self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
-        nodes.sort_by_cached_key(|_| self.random.next_u64());
+        nodes.sort_by_cached_key(|_| self.world.random.next_u64());
         nodes
     }
 
@@ -110,16 +97,16 @@ impl VersionedCluster {
 
     /// Returns the state of the leader, or an empty state if there is no leader.
     pub fn tables(&self) -> Tables {
-        self.leader.as_ref().map(|(id, _)| self.nodes[id].store.snapshot()).unwrap_or_default()
+        self.world.leader().map(|_| self.world.store.snapshot()).unwrap_or_default()
     }
 
     pub fn stop(&mut self, id: NodeId) {
         self.node(id).is_up = false;
         if self.node(id).session.take().is_some() {
-            self.notify(ControlEvent::Session(SessionEvent::Closed(id)));
+            self.world.notify(ControlEvent::Session(SessionEvent::Closed(id)));
         }
-        self.notify(ControlEvent::GossipChanged(id));
-        if !self.has_quorum() || self.leader.as_ref().is_some_and(|(leader, _)| *leader == id) {
+        self.world.notify(ControlEvent::GossipChanged(id));
+        if !self.has_quorum() || self.world.leader() == Some(id) {
             self.lose_leader();
         }
     }
@@ -131,29 +118,33 @@ impl VersionedCluster {
         let tables =
             read_tables(&mut &encoded(&node.store)[..], level_max).map_err(|error| stopped(id, error))?;
         node.store.restore(tables);
-        (node.level_max, node.is_up) = (level_max, true);
+        node.level_max = level_max;
+        node.is_up = true;
         Ok(())
     }
 
     pub fn lose_leader(&mut self) {
-        self.leader = None;
+        if let Some(leader) = self.world.leader() {
+            self.kill_leader(leader);
+        }
         self.nodes.values_mut().for_each(|node| node.session = None);
     }
 
     /// Replaces the start of the log with a snapshot of the leader.
     pub fn compact(&mut self) {
-        if let Some((leader, _)) = &self.leader {
-            self.snapshot = (self.tables().version.0, encoded(&self.nodes[leader].store));
+        if self.world.leader().is_some() {
+            self.snapshot = (self.tables().version.0, encoded(&self.world.store));
         }
     }
 
     /// Creates a service like a client, and returns `true` if the write was acknowledged.
     pub fn create_service(&mut self, uses_new_field: bool) -> bool {
-        let id = ServiceId::generate(&mut self.random);
+        let id = ServiceId::generate(&mut self.world.ids);
         let mode = ServiceMode::Replicated { replicas: if uses_new_field { NODES as u64 } else { 1 } };
         let mut spec = ServiceSpec { name: id.to_string(), mode, ..ServiceSpec::default() };
-        (spec.task.runtime, spec.task.trial) = (RuntimeKind::Fake, uses_new_field);
-        let service = Service::new(id, spec, self.wall());
+        spec.task.runtime = RuntimeKind::Fake;
+        spec.task.trial = uses_new_field;
+        let service = Service::new(id, spec, self.world.wall());
         let is_written = self.propose(vec![ProposedChange::Service(ObjectWrite::create(service))]);
         self.acknowledged.extend(is_written.then_some(id));
         is_written
@@ -161,29 +152,29 @@ impl VersionedCluster {
 
     /// Appends an entry to the log, and returns `true` if the leader has applied its changes.
     pub fn propose(&mut self, changes: Vec<ProposedChange>) -> bool {
-        let Some((leader, _)) = &self.leader else { return false };
-        let store = &self.nodes[leader].store;
-        if self.checks_features && check_features(&store.snapshot(), &changes).is_err() {
+        if self.world.leader().is_none() {
             return false;
         }
-        let index = self.log.len() as u64 + 1;
-        let proposal = Proposal { id: index, at: self.wall(), changes };
-        self.log.push(encode_proposal(&proposal));
-        store.apply(index, proposal).is_ok()
+        if self.checks_features && check_features(&self.tables(), &changes).is_err() {
+            return false;
+        }
+        let entry = self.world.next_entry(self.world.wall(), changes);
+        self.log.push(encode_proposal(&entry));
+        self.world.commit_entry(entry).is_ok()
     }
 
     /// Runs the cluster for a number of steps. Returns an error if a manager cannot read an entry or a snapshot.
-    pub fn run(&mut self, ticks: u64) -> Result<(), String> {
+    pub fn run(&mut self, ticks: usize) -> Result<(), String> {
         for _ in 0..ticks {
-            self.now += TICK;
+            self.world.advance(TICK);
             for id in self.shuffled_nodes() {
-                if self.nodes[&id].is_up && self.chance(2) {
+                if self.nodes[&id].is_up && self.world.random.one_in(2) {
                     self.run_node(id).map_err(|error| stopped(id, error))?;
                 }
             }
-            (0..DECISIONS_PER_MOMENT_MAX)
-                .find(|_| !self.decide())
-                .ok_or("decisions cause each other endlessly")?;
+            if let Some(leader) = self.world.leader() {
+                self.run_leader(leader)?;
+            }
         }
         Ok(())
     }
@@ -194,13 +185,13 @@ impl VersionedCluster {
         while self.nodes.values().any(|node| node.session.is_none()) {
             self.run(1)?;
         }
-        self.now += FULL_PASS_PERIOD;
+        self.world.advance(FULL_PASS_PERIOD);
         self.run(1)
     }
 
     /// Checks that all managers have the same state after the whole log, and that it contains each acknowledged write.
     pub fn check_states(&mut self) -> Result<(), String> {
-        let expected = encoded(&self.nodes[&self.leader.as_ref().ok_or("no leader")?.0].store);
+        let expected = encoded(&self.nodes[&self.world.leader().ok_or("no leader")?].store);
         for id in (1..=MANAGERS).map(NodeId) {
             self.replicate(id).map_err(|error| stopped(id, error))?;
             if encoded(&self.nodes[&id].store) != expected {
@@ -216,25 +207,23 @@ impl VersionedCluster {
     fn run_node(&mut self, id: NodeId) -> Result<(), FormatError> {
         if id.0 <= MANAGERS {
             self.replicate(id)?;
-            if self.leader.is_none() && self.has_quorum() {
-                let topics = &[ControlTopic::Nodes, ControlTopic::Upgrades, ControlTopic::Services];
-                let settings = ControlSettings { topics, ..ControlSettings::new(peer(id)) };
-                let tables = self.nodes[&id].store.snapshot();
-                self.leader = Some((id, ControlMachine::new(settings, &tables, Monotonic(self.now))));
+            if self.world.leader().is_none() && self.has_quorum() {
+                self.world.store = self.nodes[&id].store.clone();
+                self.world.elect(peer(id));
             }
         }
-        if self.leader.is_none() {
-            return Ok(());
-        }
+        let Some(leader) = self.world.leader() else { return Ok(()) };
         let cluster_level = self.tables().level();
         let node = self.node(id);
         node.level = node.level.max(cluster_level.min(node.level_max));
-        let (level, level_max, runtimes) = (node.level, node.level_max, vec!["fake".into()]);
-        let description = NodeDescription { level, level_max, runtimes, ..NodeDescription::default() };
+        let description = NodeDescription {
+            level: node.level,
+            level_max: node.level_max,
+            runtimes: vec!["fake".into()],
+            ..NodeDescription::default()
+        };
         if node.session.replace(description.clone()).as_ref() != Some(&description) {
-            let (description, addr) = (Box::new(description), peer(id).addr.to_string());
-            self.notify(ControlEvent::Session(SessionEvent::Described { node: id, description, addr }));
-            self.notify(ControlEvent::Session(SessionEvent::Opened(id)));
+            self.world.open_session(leader, id, description);
         }
         Ok(())
     }
@@ -250,32 +239,6 @@ impl VersionedCluster {
         Ok(())
     }
 
-    /// Makes and writes the next decision of the leader. Returns `false` if none is due.
-    fn decide(&mut self) -> bool {
-        let (now, wall) = (Monotonic(self.now), self.wall());
-        let Some((leader, control)) = &mut self.leader else { return false };
-        let store = self.nodes[leader].store.clone();
-        let view = ControlView {
-            session: &|node| self.nodes[&node].session.as_ref().map(|_| SessionActivity::active_at(now)),
-            gossip: &|node| Some(gossip_node(peer(node), false, self.nodes[&node].is_up)),
-            ..ControlView::new(&store, now, wall)
-        };
-        let Some((decision, _)) = next_decision(control, &view, &mut self.random) else { return false };
-        for changes in decision.proposals {
-            let is_written = self.propose(changes.clone());
-            self.leader
-                .iter_mut()
-                .for_each(|(_, control)| control.proposal_ended(&store, &changes, is_written));
-        }
-        true
-    }
-
-    fn notify(&mut self, event: ControlEvent) {
-        if let Some((_, control)) = &mut self.leader {
-            control.receive(event);
-        }
-    }
-
     fn has_quorum(&self) -> bool {
         self.nodes.iter().filter(|(id, node)| id.0 <= MANAGERS && node.is_up).count() as u128 > MANAGERS / 2
     }
@@ -283,9 +246,25 @@ impl VersionedCluster {
     fn node(&mut self, id: NodeId) -> &mut VersionedNode {
         self.nodes.get_mut(&id).expect("the node exists")
     }
+}
 
-    fn wall(&self) -> Timestamp {
-        EPOCH.plus(self.now + self.skipped_time)
+impl Simulation for VersionedCluster {
+    fn world(&mut self) -> &mut World {
+        &mut self.world
+    }
+
+    fn decide(&mut self, leader: NodeId) -> bool {
+        let now = self.world.now();
+        let observed = LeaderObservations {
+            session: &|node| self.nodes[&node].session.as_ref().map(|_| SessionActivity::active_at(now)),
+            gossip: &|node| Some(gossip_node(peer(node), false, self.nodes[&node].is_up)),
+            ..Default::default()
+        };
+        self.world.decide(leader, observed).is_some()
+    }
+
+    fn write_proposal(&mut self, proposal: DecidedProposal) -> bool {
+        self.propose(proposal.changes)
     }
 }
 

@@ -14,7 +14,7 @@ use harness::sample;
 use model::object::{FeatureLevel, NodeId};
 
 use self::cluster::{MANAGERS, NODES, VersionedCluster};
-use crate::world::seeds;
+use crate::world::{RandomChoices, seeds};
 
 const OLD: FeatureLevel = FeatureLevel::NEWEST;
 const NEXT: FeatureLevel = FeatureLevel::TRIAL;
@@ -38,7 +38,7 @@ fn run_upgrade(mut cluster: VersionedCluster) -> Result<(), String> {
     let order = cluster.shuffled_nodes();
     let last_manager = order.iter().rposition(|node| node.0 <= MANAGERS).expect("there are managers");
     install(&mut cluster, &order[..last_manager], NEXT)?;
-    cluster.skipped_time += LONG_TIME;
+    cluster.skip_time(LONG_TIME);
     run_with_faults(&mut cluster, 30)?;
     cluster.repair()?;
     finish(&mut cluster);
@@ -47,10 +47,10 @@ fn run_upgrade(mut cluster: VersionedCluster) -> Result<(), String> {
     expect_level(&mut cluster, OLD, "no user has finished the upgrade")?;
 
     let order = cluster.shuffled_nodes();
-    if cluster.chance(2) {
+    if cluster.world.random.one_in(2) {
         // The whole cluster is off for a long time and starts with the old version. The store still has the next one.
         order.iter().for_each(|node| cluster.stop(*node));
-        cluster.skipped_time += LONG_TIME;
+        cluster.skip_time(LONG_TIME);
         order.iter().try_for_each(|node| cluster.start(*node, OLD))?;
     }
     install(&mut cluster, &order, OLD)?;
@@ -61,9 +61,10 @@ fn run_upgrade(mut cluster: VersionedCluster) -> Result<(), String> {
         cluster.shuffled_nodes().into_iter().filter(|node| *node != old_worker).collect();
     install(&mut cluster, &order, NEXT)?;
     cluster.repair()?;
-    match cluster.chance(2) {
-        true => finish(&mut cluster),
-        false => cluster.skipped_time += LONG_TIME,
+    if cluster.world.random.one_in(2) {
+        finish(&mut cluster);
+    } else {
+        cluster.skip_time(LONG_TIME);
     }
     expect_level(&mut cluster, NEXT, "the upgrade is finished")?;
     if !cluster.create_service(true) {
@@ -105,14 +106,14 @@ fn install(cluster: &mut VersionedCluster, nodes: &[NodeId], version: FeatureLev
 fn run_with_faults(cluster: &mut VersionedCluster, steps: usize) -> Result<(), String> {
     for _ in 0..steps {
         let node = cluster.shuffled_nodes()[0];
-        match cluster.below(8) {
+        match cluster.world.random.below(8) {
             0 => cluster.stop(node),
             1 | 2 => cluster.start(node, cluster.version(node))?,
             3 => cluster.lose_leader(),
             4 => cluster.compact(),
             kind => drop(cluster.create_service(kind == 5)),
         }
-        let ticks = 1 + cluster.below(8);
+        let ticks = 1 + cluster.world.random.below(8);
         cluster.run(ticks)?;
     }
     Ok(())

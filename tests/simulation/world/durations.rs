@@ -1,4 +1,4 @@
-//! Summary of measured durations, for printing and for comparison with limits.
+//! Short forms of durations, and a summary of measured durations for printing and for comparison with limits.
 
 use std::time::Duration;
 
@@ -30,4 +30,12 @@ impl DurationSummary {
         let ms = |fraction| self.quantile(fraction).as_millis();
         format!("{:>5} {:>5} {:>5} ms of {}", ms(0.5), ms(0.9), ms(1.0), self.0.len())
     }
+}
+
+pub const fn ms(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds)
+}
+
+pub const fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
 }

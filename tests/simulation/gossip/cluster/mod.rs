@@ -328,7 +328,8 @@ impl GossipWorld {
     }
 
     fn receive(&mut self, from: usize, to: usize, payload: &Bytes) {
-        let (now, sender) = (self.now, self.nodes[from].id);
+        let now = self.now;
+        let sender = self.nodes[from].id;
         let role = if self.nodes[from].manager { NodeRole::Manager } else { NodeRole::Worker };
         if let Some(membership) = &mut self.nodes[to].membership {
             membership.datagram(now, sender, role, payload);
