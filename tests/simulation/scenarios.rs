@@ -47,7 +47,7 @@ fn scenarios_match_expected_output() {
 /// converge, and then the planner must have nothing left to do.
 #[test]
 fn services_converge_after_random_operations() {
-    seeds(sample::rounds(15, 40), |seed| services::random::run_with_faults(seed, 40));
+    seeds(sample::rounds(15, 40), |seed| services::convergence::run_with_faults(seed, 40));
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn full_network_assigns_unique_addresses_and_recovers() {
 
 #[test]
 fn updates_keep_enough_tasks_serving() {
-    seeds(sample::rounds(20, 60), services::random::run_without_faults);
+    seeds(sample::rounds(20, 60), services::convergence::run_without_faults);
 }
 
 fn files() -> Vec<PathBuf> {

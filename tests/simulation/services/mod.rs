@@ -4,11 +4,13 @@
 //! - `operations`: what users and faults do to the cluster.
 //! - `worker`: simulated worker. The image of a task determines its behaviour.
 //! - `traffic`: requests, and the gates of rollouts.
-//! - `random`: random operations and faults.
-//! - `script`: commands of scenarios. `show`: their output. `node_age`: replacements of old nodes.
+//! - `random`: random operations and faults. `convergence`: what must hold afterwards.
+//! - `script`: commands of scenarios. `settings`: their arguments. `show`: their output.
+//! - `node_age`: replacements of old nodes.
 //! - `secrets`: secrets, their versions and their rotation. `networks`: networks and assigned addresses.
 
 pub mod cluster;
+pub mod convergence;
 pub mod networks;
 mod node_age;
 mod operations;
@@ -17,6 +19,7 @@ mod reboot;
 mod rules;
 pub mod script;
 mod secrets;
+mod settings;
 pub mod show;
 pub mod traffic;
 mod volumes;
