@@ -1,4 +1,4 @@
-//! The decisions of the leader, as functions of the stored state and the time. This folder is pure.
+//! The decisions of the leader, as functions of the stored state and the time.
 //!
 //! `machine` is the control loop. Each topic in the list below is one folder: its `topic.rs` says when to decide, its
 //! `problems` what `swarm doctor` reports, and its other files contain the rules. `topic` is the interface between them.

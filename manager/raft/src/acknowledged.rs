@@ -3,7 +3,7 @@
 //!
 //! Such a member must not vote: it could elect a leader without committed entries. A leader therefore stores the last
 //! entry that each member has acknowledged, and sends its index with every message. A member without this entry stops.
-//! Then the leader assigns a new Raft ID to its node, under which the node starts again without data (`decide::roles`).
+//! Then the leader assigns a new Raft ID to its node, under which the node starts again without data (`control::roles::steps`).
 //!
 //! If the leader fails before a member is restored from an older copy, the loss is not detected. This is safe: the next
 //! leader has committed an entry without this member, so a majority of the other members has all earlier entries.

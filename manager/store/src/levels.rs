@@ -1,6 +1,6 @@
 //! Rules of the store for feature levels: which changes the cluster's level permits, and when the level may rise.
 //!
-//! Pure. Not here: when the leader raises the level (`decide::upgrade`).
+//! Pure. Not here: when the leader raises the level (`control::upgrades`).
 
 use model::object::{Cluster, Feature, FeatureLevel, Node, NodeState};
 

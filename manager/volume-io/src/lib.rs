@@ -3,7 +3,7 @@
 //! - `order`: sends orders about volumes to nodes.
 //! - `storage`: reads and writes the backups of a target. `s3`, `s3_request`: do this for buckets.
 //!
-//! This crate cannot see the store. Not here: the rules of volume jobs (`control::decide::volume_jobs`).
+//! This crate cannot see the store. Not here: the rules of volume jobs (`control::volumes`).
 
 mod order;
 mod s3;

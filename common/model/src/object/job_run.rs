@@ -37,7 +37,7 @@ impl ScheduleStatus {
 /// One run of a scheduled job, or a series of scheduled times that have not started a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobRun {
-    /// `Task::job_iteration` of the tasks.
+    /// Identifies this run. Its tasks have the same number in `Task::job_iteration`.
     pub number: u64,
     pub trigger: JobTrigger,
     pub state: JobRunState,

@@ -26,7 +26,7 @@ pub struct Node {
     /// client that has read only this version or an older one does not know the current spec, so its update is
     /// rejected. Changes of other fields do not matter.
     pub version_before_spec_change: Version,
-    /// Role that the node's certificate may contain at the moment. `decide::roles` changes it step by step until it
+    /// Role that the node's certificate may contain at the moment. `control::roles::steps` changes it step by step until it
     /// matches `spec.role`.
     pub role: NodeRole,
     /// Latest description that the node has sent. `None` until its first session.

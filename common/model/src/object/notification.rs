@@ -1,6 +1,6 @@
 //! Targets for notifications, with what each of them has been sent.
 //!
-//! Not here: which messages a target gets, and their texts (`notify` of the state).
+//! Not here: which messages a target gets, and their texts (`control::notifications`).
 
 use std::collections::BTreeMap;
 

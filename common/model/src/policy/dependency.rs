@@ -1,7 +1,7 @@
 //! Dependencies between services: which services must be started, healthy or completed before a service starts for the
 //! first time.
 //!
-//! Not here: whether a condition is met, which depends on tasks (`manager::decide`).
+//! Not here: whether a condition is met, which depends on tasks (`control::services`).
 
 use super::Labels;
 use super::table::{Label, LabelReader, LabelledObject, set_list};

@@ -1,6 +1,6 @@
 //! The labels `swarm.http.*`, which route requests for domains to a service.
 //!
-//! Not here: the routes that result from the labels (`http` in `manager/control`).
+//! Not here: the routes that result from the labels (`domains` in `manager/control`).
 
 use std::num::{NonZeroU16, NonZeroU32};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Labels that influence on which nodes the tasks of a service run, in addition to Docker's constraints and preferences.
 //!
-//! Not here: the placement itself (`decide::place` of the manager).
+//! Not here: the placement itself (`control::placement` of the manager).
 
 use super::Labels;
 use super::dependency::{full_names, service_name};

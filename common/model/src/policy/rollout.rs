@@ -1,6 +1,6 @@
 //! The labels `swarm.rollout.*`, which turn the updates of a service into canary or blue-green rollouts.
 //!
-//! Not here: the progress of a rollout (`object::rollout`), and the decisions (`rollout` and `decide::rollout` in
+//! Not here: the progress of a rollout (`object::rollout`), and the decisions (`rollouts` and `control::services::replace::canary` in
 //! `manager/control`).
 
 use std::fmt;

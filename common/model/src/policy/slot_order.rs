@@ -1,7 +1,7 @@
 //! Labels with which the tasks of a replicated service start and are updated one after the other, like the members of a
 //! database cluster.
 //!
-//! Not here: the decisions that depend on these labels (`manager::decide`).
+//! Not here: the decisions that depend on these labels (`control::services`).
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //! rejection.
 //!
 //! Not here: the consequences of such a change, such as the promotion of a node or the replacement of its tasks. See
-//! `decide`.
+//! `control`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

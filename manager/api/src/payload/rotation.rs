@@ -3,7 +3,7 @@
 //!
 //! A rotation is one proposal, or several if there are too many services. It contains the new version, and a new spec
 //! for each service whose spec refers to an older version. Each service then replaces its tasks according to its own
-//! update settings, and rolls back if the update fails (`decide::update`). References with a `refresh` setting always
+//! update settings, and rolls back if the update fails (`control::services::update`). References with a `refresh` setting always
 //! follow the newest version, so their services need no update.
 
 use std::collections::{BTreeMap, BTreeSet};

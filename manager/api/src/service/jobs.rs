@@ -1,7 +1,7 @@
 //! Handlers of `/swarm/x/jobs`: lists scheduled jobs and their runs, starts runs, and selects the labels of other
 //! schedulers.
 //!
-//! Not here: when runs start, and their tasks (`decide::schedule`).
+//! Not here: when runs start, and their tasks (`control::services::start::schedule`).
 
 use control::services::start::schedule;
 use model::engine_api::job::{JobList, JobRunStatus, JobSettingsRequest, JobStarted, ScheduledJob};

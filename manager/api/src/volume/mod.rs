@@ -5,7 +5,7 @@
 //! `backups` lists, starts and restores backups. `targets` defines their places.
 //!
 //! Not here: orders to nodes and S3 (`cluster_volumes`), the volumes of the Docker Engines (`cluster_view`), and where a
-//! task runs because of its data (`control::decide`).
+//! task runs because of its data (`control::placement`).
 
 pub(crate) mod backups;
 mod inspect;

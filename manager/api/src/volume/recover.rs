@@ -268,8 +268,8 @@ fn standby_node(tables: &Tables, data: &LocalData, findings: &NodeFindings) -> R
     })
 }
 
-/// Returns an error if a task can still write to a current copy whose node does not respond. A lease ends such a task
-/// before its successor starts.
+/// Returns an error if a task can still write to the newest copy of a volume, on a node that does not respond. Tasks with
+/// a lease cause no error, because they stop before their successor starts.
 fn check_fenced(tables: &Tables, copy: &VolumeCopy) -> Result<(), ApiError> {
     if copy.is_outdated || !tables.is_lost(copy.node) {
         return Ok(());

@@ -5,7 +5,7 @@
 //!
 //! - `progress`: the state of one service of a deployment. `reachability`: whether clients can use its tasks.
 //!
-//! Not here: what a failure does to the services (`decide::failed_deployment`).
+//! Not here: what a failure does to the services (`services::rollback::failed_deployment`).
 
 mod progress;
 mod reachability;

@@ -1,8 +1,6 @@
 //! The topic for the results of deployments: when to judge them.
 //!
 //! Pure. Only runs while a deployment has no final result.
-//!
-//! Not here: the decisions (`deployments` of the state).
 
 use std::time::Duration;
 

@@ -11,8 +11,8 @@ use model::wire::http::{HttpRoute, PathMatch, ROUTE_PORT_DEFAULT, RequestRate, R
 
 use super::{RequestedRoute, SERVICE_ROUTES_MAX};
 
-/// Returns one route for each domain and port. A port has routes if it is the default port, or the suffix of a label
-/// for a host or a path.
+/// Returns one route for each domain and port. A port has routes if it is the default port, or if a label such as
+/// `swarm.http.host.8080` or `swarm.http.path.8080` names it.
 pub fn routes(service: &Service) -> Vec<RequestedRoute> {
     let policy = service.spec().policy();
     let http = &policy.http;

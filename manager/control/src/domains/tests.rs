@@ -109,7 +109,8 @@ fn large_routes_of_an_operator_close_only_its_own() {
     }
     put(&mut view, 900, "host=admin tls=off auth=secret:users", |_| ());
     assert!(routes(&view).ends_with("admin s900:80"));
-    assert!(problem(&view, "s899").contains("too large"));
+    assert!(problem(&view, "s199").contains("too large"));
+    assert!(problem(&view, "s899").contains("200"));
 }
 
 #[test]

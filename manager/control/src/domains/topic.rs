@@ -2,7 +2,7 @@
 //!
 //! Pure. A new leader repeats an interrupted order.
 //!
-//! Not here: when an order is due (`http::orders` of the state), and the requests to the ACME server (`effects::acme`).
+//! Not here: when an order is due (`orders`), and the requests to the ACME server (`effects::acme`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! The topic for the entry of the cluster: when to decide, and when to call the admin's program.
 //!
 //! Pure. Each new leader calls the program once, because a call of its predecessor may have been interrupted.
-//!
-//! Not here: the rules (`entry` of the state).
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
 //! Decides whether each node is ready or down, and stores what the nodes report about themselves.
 //!
 //! `liveness` contains the rules, and `writes` turns their results into changes. Not here: promotions and demotions (`roles`).
+//!
+//! This folder is pure.
 
 pub mod health;
 pub mod liveness;

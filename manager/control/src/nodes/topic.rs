@@ -1,5 +1,5 @@
 //! The topic for node objects: keeps the observations that are not in the store, and passes them to
-//! `decide::nodes`.
+//! `nodes::writes`.
 //!
 //! Pure. A new leader does not need this state: it checks every node again and receives new observations from the
 //! nodes.

@@ -4,7 +4,7 @@
 //! - `queue`: combines the changes into a message for each target. `text`: the formats of messages.
 //! - `quorum`: the messages that a manager sends by itself if there is no leader.
 //!
-//! Not here: the times of the requests (`control::notifications` of the manager), and HTTP (`effects::webhook`).
+//! Not here: HTTP (`effects::webhook`).
 
 pub mod notices;
 mod problems;

@@ -1,7 +1,7 @@
 //! The topic for notifications: when the problems are observed, and when each target gets a request.
 //!
 //! Pure. A message is stored before it is sent, and removed after the target has accepted it. It is therefore only repeated
-//! if the leader fails in between. Not here: which messages exist (`notify` of the state).
+//! if the leader fails in between. Not here: which messages exist (`queue`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

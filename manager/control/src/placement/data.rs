@@ -1,6 +1,6 @@
 //! Finds the nodes on which a task has its data: local volumes and writable folders.
 //!
-//! Pure. The store records which copies of the data exist (`decide::volumes`). A task that is assigned but has not started
+//! Pure. The store records which copies of the data exist (`services::data`). A task that is assigned but has not started
 //! yet has no record, so this module also tracks the data of all tasks on nodes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -1,6 +1,8 @@
 //! Selects the node for each task.
 //!
-//! Pure. `PlacementState` contains what the placement needs in addition to the tables. It is derived from the tables,
+//! This folder is pure.
+//!
+//! `PlacementState` contains what the placement needs in addition to the tables. It is derived from the tables,
 //! updated by `sync_*`, and rebuilt by a new leader. `place` checks only new tasks, and waiting tasks that may fit on a
 //! node after a change.
 //!
@@ -17,7 +19,7 @@
 //! - `in_place`: a task that only fits instead of its predecessor. `without_node`: whether a drain would find room.
 //! - `reserved`: the resources that tasks have reserved on a node, for users.
 //!
-//! Not here: how many tasks a service has (`mode`), and when a task is replaced (`restart`, `update`).
+//! Not here: how many tasks a service has (`modes`), and when a task is replaced (`restart`, `update`).
 
 mod affinity;
 mod bound;

@@ -4,6 +4,8 @@
 //! certificates (`clients`), and the checklist for production (`production`).
 //!
 //! `swarm doctor`, the dashboard and the metrics show the same problems.
+//!
+//! This folder is pure.
 
 mod clients;
 pub(crate) mod cluster;

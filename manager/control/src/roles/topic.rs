@@ -1,4 +1,4 @@
-//! The topic for promotions and demotions: when to call `decide::roles`, and what each step writes
+//! The topic for promotions and demotions: when to call `roles::steps`, and what each step writes
 //! to the store.
 //!
 //! Pure. Only one step runs at a time, and its end causes the next check.

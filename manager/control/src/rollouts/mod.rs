@@ -8,7 +8,7 @@
 //! - `query`: the gate with a PromQL query.
 //! - `phase`: moves a rollout to another phase.
 //!
-//! Not here: starting and stopping tasks (`decide::rollout`).
+//! Not here: starting and stopping tasks (`services::replace::canary`).
 
 mod gate;
 pub(crate) mod phase;

@@ -2,7 +2,7 @@
 //!
 //! Pure. Only runs while a rollout is in one of its steps.
 //!
-//! Not here: the verdicts (`rollout` of the state), and the tasks of a rollout (`decide::rollout`).
+//! Not here: the verdicts (`gate`), and the tasks of a rollout (`services::replace::canary`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Replaces the root CA: validates a request, and returns the state of the authority after it. `decide::rotate_root`
+//! Replaces the root CA: validates a request, and returns the state of the authority after it. `root_ca::rotation`
 //! controls which nodes renew their certificates, and when the rotation is complete.
 //!
 //! Error texts match those of Docker, if Docker has the same error.

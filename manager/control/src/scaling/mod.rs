@@ -6,7 +6,7 @@
 //! - `rule`: the decision for one service. `signals`: converts measurements to a number of replicas.
 //! - `demand`: what needs an idle service, apart from connections.
 //!
-//! Not here: the labels (`policy::scaling` of `common`), and the tasks of the replicas (`decide`).
+//! Not here: the labels (`policy::scaling` of `model`), and the tasks of the replicas (`services`).
 
 mod demand;
 mod problems;

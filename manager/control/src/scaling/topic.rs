@@ -1,6 +1,6 @@
 //! The topic for automatic scaling: when to measure, to query and to decide.
 //!
-//! Pure. Not here: the rules (`scaling` of the state).
+//! Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -12,6 +12,8 @@
 //! 10. `planner`: runs these steps for the objects that have changed.
 //!
 //! `problems` explains why a service does not work. Not here: which node runs a task (`placement`).
+//!
+//! This folder is pure.
 
 pub(crate) mod data;
 mod modes;

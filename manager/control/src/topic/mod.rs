@@ -1,6 +1,8 @@
 //! The interface between the control loop and its topics.
 //!
 //! A topic receives changes and events (`event`), and returns decisions (`interface`) that can request I/O (`effect`).
+//!
+//! This folder is pure.
 
 mod effect;
 mod event;

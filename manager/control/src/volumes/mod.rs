@@ -1,10 +1,10 @@
 //! Jobs that copy volumes to another place: moves, clones, standby copies, backups and restores. This folder is pure.
 //!
 //! - `group`: which volumes belong together, and which tasks use them. `rules`: whether a job is safe.
-//! - `steps`: the changes for each step of a job. `stop`: stops the tasks of a move. `standby`: when a standby copy is due.
+//! - `steps`: the changes for each step of a job. `standby`: when a standby copy is due.
 //! - `stamps`: the generations that a job gives to the data. `due`: when the leader starts a job by itself.
 //! - `backup`: the labels that apply to a volume, and when its backup is due. `restore`: which backup replaces which volumes.
-//! - `move_back`: undoes a move whose tasks cannot start.
+//! - `move_back`: undoes a move whose tasks cannot start. `leases`: which task may write to shared data.
 //!
 //! The source stays the current copy until the last step, which is a single proposal. A job can therefore fail at any
 //! time, and the tasks then continue on the source.

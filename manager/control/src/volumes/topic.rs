@@ -1,6 +1,6 @@
 //! The topic for volume jobs: starts those that are due, and stores the steps that their effects report.
 //!
-//! Pure. Not here: the rules of the jobs (`decide::volume_jobs`), and the orders to the nodes (`effects::volumes`).
+//! Pure. Not here: the rules of the jobs (`rules`), and the orders to the nodes (`effects::volume_jobs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! `order` carries out one order, `account` opens the account, and `renewal` queries when to renew. `client` sends the
 //! requests, and `responses` checks the results. `dns_record` runs the program for the challenge DNS-01.
 //!
-//! Not here: the decisions (`control::certificates`), and the responses to challenges (`traffic::http`).
+//! Not here: the decisions (`control::domains`), and the responses to challenges (`traffic::http`).
 
 mod account;
 mod client;

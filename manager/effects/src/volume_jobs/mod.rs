@@ -3,7 +3,7 @@
 //! `transfer` sends the orders of a move, a clone or a standby copy to its nodes. `backup` does this for backups and restores.
 //! The nodes discard their work when the streams of the orders end, so a failed or cancelled job needs no cleanup.
 //!
-//! Not here: the rules and the state of the jobs (`decide::volume_jobs`), and when they start (`control::volume_jobs`).
+//! Not here: the rules and the state of the jobs (`control::volumes`).
 
 mod backup;
 mod transfer;

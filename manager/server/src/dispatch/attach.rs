@@ -1,7 +1,7 @@
 //! Attaches containers to cluster networks, for `docker run --network`. Any manager can handle the request of a node.
 //! It assigns the addresses itself, so that the attachment is complete as soon as it is in the store.
 //!
-//! Not here: what nodes receive (`attached`), and the later life cycle of attachments (`decide::attachment`).
+//! Not here: what nodes receive (`attached`), and the later life cycle of attachments (`control::services::planner::attachment`).
 
 use control::services::start::allocate::free_address;
 use model::limits::{ATTACH_WAIT, FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX};

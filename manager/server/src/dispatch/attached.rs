@@ -1,7 +1,7 @@
 //! Converts attachments to what nodes receive. For nodes, an attached container is the only task of a service of its
 //! own. It can therefore resolve names, open connections and accept them like any other task on its networks.
 //!
-//! Pure. Not here: creating attachments (`attach`), and their later life cycle (`decide::attachment`).
+//! Pure. Not here: creating attachments (`attach`), and their later life cycle (`control::services::planner::attachment`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use control::volumes::StoredJob;
 use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use tracing::{debug, info, warn};
 
-/// Returns `true` if the message for this reason is only true after its decision was written.
+/// Returns `true` if `log` would report a completed change, and must therefore wait until the write has succeeded.
 pub fn reports_completed_write(reason: &ControlReason) -> bool {
     matches!(reason, ControlReason::Rotation { .. } | ControlReason::Upgrade)
 }

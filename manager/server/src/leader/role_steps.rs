@@ -1,4 +1,4 @@
-//! Carries out the steps of `decide::roles`, one at a time. A step can wait for a slow learner, so it runs in the
+//! Carries out the steps of `control::roles::steps`, one at a time. A step can wait for a slow learner, so it runs in the
 //! background and does not block the control loop.
 
 use std::future::pending;

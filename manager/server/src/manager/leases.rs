@@ -1,4 +1,4 @@
-//! Answers the requests of nodes for leases. `decide::leases` contains the rules.
+//! Answers the requests of nodes for leases. `control::volumes::leases` contains the rules.
 
 use control::volumes::leases::LeaseRefusal;
 use model::object::NodeId;

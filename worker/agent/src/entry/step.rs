@@ -19,7 +19,7 @@ pub struct InterfaceAddress {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EntryDuty {
-    /// The current leader has selected this node.
+    /// The current leader has selected this node to hold the entry addresses.
     Take,
     /// Like `Take`, shortly after an interruption. The leader may have selected another node in the meantime.
     TakeIfFree,

@@ -34,8 +34,8 @@ static CHANGING: Mutex<()> = Mutex::new(());
 #[derive(Default, Serialize, Deserialize)]
 struct AppliedVersion {
     files: FileList,
-    /// The number of the spec that each service has applied last. Each deployment and rollback changes this number. The
-    /// restart of an old task does not, and must not restore old code.
+    /// The number of the spec that each service has applied last. Only deployments and rollbacks change it, so an old
+    /// task that restarts does not bring back old project files.
     services: BTreeMap<ServiceId, u64>,
 }
 

@@ -38,7 +38,8 @@ use crate::folder::{base, blocking};
 use crate::runtime::docker::NamedVolumes;
 use crate::runtime::docker::inspected_data::InspectedData;
 
-/// Maximum number of passes while the volumes are in use. They end earlier if a pass no longer halves the changes.
+/// While volumes are in use, a transfer repeatedly copies the files that have changed, at most this many times. It stops
+/// earlier if a pass no longer halves the amount of changes.
 const LIVE_PASSES_MAX: usize = 5;
 /// Maximum time for which containers are paused. After that, they continue and the transfer fails.
 const PAUSE_TIME_MAX: Duration = Duration::from_secs(10);

@@ -1,7 +1,7 @@
 //! Validates requests that create, update or remove services. Pure. Returns the change to write, or the error for the
 //! client.
 //!
-//! Errors have the same text as in Docker if Docker has the same error. The planner (`decide`) then carries out the
+//! Errors have the same text as in Docker if Docker has the same error. The planner then carries out the
 //! change: it starts, replaces and stops tasks.
 //!
 //! - `spec`: all checks that need only the spec itself. `image`, `name`, `ports` and `references` check parts of a

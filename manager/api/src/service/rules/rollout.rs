@@ -1,7 +1,7 @@
 //! Pauses, resumes and promotes the update or rollback of a service at the request of a user. Pure.
 //!
 //! The planner finishes the slots that it is replacing, and replaces no further slots until the update is resumed
-//! (`decide::update`).
+//! (`control::services::update`).
 
 use control::services::is_up_to_date;
 use model::object::Service;

@@ -1,7 +1,7 @@
 //! Stops the tasks whose volumes are about to move, to be backed up or to be restored, and records when all of them have ended.
 //!
 //! This is a step of the planner, so no task is assigned to the source at the same time. The replacements wait
-//! (`place::data`), and start on the target after the move, or on the source after an error.
+//! (`placement::data`), and start on the target after the move, or on the source after an error.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! State of one planning pass: the draft of all changes, the time, and what to check later.
 //!
-//! Pure. Not here: the decisions, which are made by the other files of this folder.
+//! Pure. Not here: the decisions, which are made by the later levels of `services`.
 
 pub(crate) mod context;
 mod draft;

@@ -4,7 +4,7 @@
 //! Pure. The cost depends only on the number of tasks in the slot. If the slot alone is not sufficient for a decision,
 //! the whole service is checked.
 //!
-//! Not here: which slots a service should have (`mode`), and replacing tasks that still run (`update`).
+//! Not here: which slots a service should have (`modes`), and replacing tasks that still run (`update`).
 
 use std::sync::Arc;
 use std::time::Duration;

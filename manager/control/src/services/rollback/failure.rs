@@ -1,6 +1,6 @@
 //! Detects that an update has failed, and pauses it or rolls it back.
 //!
-//! Not here: the gates of rollouts (`rollout`), and the other services of a stack (`failed_deployment`).
+//! Not here: the gates of rollouts (`canary`), and the other services of a stack (`failed_deployment`).
 
 use model::object::lifecycle::FailureAction;
 use model::object::service::{UpdateCause, UpdateState, UpdateStatus};

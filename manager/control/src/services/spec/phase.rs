@@ -9,7 +9,7 @@ pub enum ServicePhase {
     Waiting,
     /// No update is in progress. Tasks can still start, restart and move.
     Steady,
-    /// A slot can have an old and a new task, and neither replaces the other (`rollout`). A rollout is held while it is
+    /// A slot can have an old and a new task, and neither replaces the other (`canary`). A rollout is held while it is
     /// paused or waits for another service.
     Canary { is_held: bool },
     /// New tasks replace the outdated ones (`update`).

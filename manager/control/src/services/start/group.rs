@@ -3,7 +3,7 @@
 //! Pure. A new or changed member replaces whole groups, with the update settings of the main service. The status of this
 //! update belongs to the member, so that its failure never rolls the main service back.
 //!
-//! Not here: the tasks of the members (`mode::member`).
+//! Not here: the tasks of the members (`modes::member`).
 
 use model::object::group::{GroupMember, GroupRole};
 use model::object::{Service, Task, TaskSlot, TaskState};

@@ -25,9 +25,9 @@ pub enum TaskHold {
     OtherService,
     /// A network has no free address (`allocate`).
     Address,
-    /// The node with the data of the task cannot run it now, or a job works on this data (`place::data`).
+    /// The node with the data of the task cannot run it now, or a job works on this data (`placement::data`).
     Data,
-    /// No node is suitable (`place`).
+    /// No node is suitable (`placement`).
     Node,
     RestartDelay {
         until: Timestamp,

@@ -2,7 +2,7 @@
 //!
 //! Pure. All progress is stored in `Service::schedule`, so a new leader continues where the previous leader stopped.
 //!
-//! Not here: the tasks of a run (`mode::scheduled_job`).
+//! Not here: the tasks of a run (`modes::scheduled_job`).
 
 use model::object::job_run::{JobRun, JobRunState, JobTrigger};
 use model::object::service::JobStatus;

@@ -2,9 +2,9 @@
 //!
 //! Pure. Handles updates, rollbacks, and moves of tasks away from nodes that must not keep them, always according to
 //! the update configuration of the service. The status of an update is stored in `Service::update`, and the progress of
-//! the slots follows from the tasks (`roll`), so a new leader continues where the previous leader stopped.
+//! the slots follows from the tasks (`progress::slots`), so a new leader continues where the previous leader stopped.
 //!
-//! Not here: failed updates (`failure`), missing slots (`mode`), ended tasks (`restart`), node selection (`place`).
+//! Not here: failed updates (`failure`), missing slots (`modes`), ended tasks (`restart`), node selection (`placement`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
