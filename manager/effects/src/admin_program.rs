@@ -2,7 +2,8 @@
 //!
 //! The program does not inherit the environment of the daemon. Its output is dropped, because it can contain credentials.
 
-use std::process::Stdio;
+use std::io;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use control::topic::AdminProgramError;
@@ -19,17 +20,25 @@ struct RunningAdminProgram(Child);
 
 /// Runs the program until it ends. Kills it after `time_max`, or if the future is dropped.
 pub async fn run(path: &str, arguments: &[&str], time_max: Duration) -> Result<(), AdminProgramError> {
+    match exit_status(path, arguments, time_max).await {
+        Ok(Some(status)) if status.success() => Ok(()),
+        Ok(Some(status)) => Err(status.code().map_or(AdminProgramError::Killed, AdminProgramError::Exited)),
+        Ok(None) => Err(AdminProgramError::TimedOut(time_max)),
+        Err(error) => Err(AdminProgramError::Run(error.to_string())),
+    }
+}
+
+/// Runs the program like `run`, and returns its status, or `None` if it has timed out.
+pub async fn exit_status(
+    path: &str,
+    arguments: &[&str],
+    time_max: Duration,
+) -> io::Result<Option<ExitStatus>> {
     let mut command = Command::new(path);
     command.args(arguments).env_clear().env("PATH", SEARCH_PATH).current_dir("/").process_group(0);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut program =
-        RunningAdminProgram(command.spawn().map_err(|error| AdminProgramError::Run(error.to_string()))?);
-    match timeout(time_max, program.0.wait()).await {
-        Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(status.code().map_or(AdminProgramError::Killed, AdminProgramError::Exited)),
-        Ok(Err(error)) => Err(AdminProgramError::Run(error.to_string())),
-        Err(_) => Err(AdminProgramError::TimedOut(time_max)),
-    }
+    let mut program = RunningAdminProgram(command.spawn()?);
+    timeout(time_max, program.0.wait()).await.ok().transpose()
 }
 
 impl Drop for RunningAdminProgram {

@@ -1,19 +1,28 @@
 //! Creates and removes the DNS record of a challenge, with the program that an admin has set.
 
-use std::process::Stdio;
+use std::io;
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use control::topic::CertificateRequest;
+use model::error_chain::Report;
 use system::shutdown::BackgroundTasks;
-use tokio::time::timeout;
 use tracing::warn;
+
+use crate::admin_program;
 
 /// Maximum time of one call of the program, which then counts as failed.
 const PROGRAM_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 
-model::message_error! {
-    /// Why the program has not changed the DNS record.
-    pub struct DnsProgramError;
+/// Why the program has not changed the DNS record.
+#[derive(Debug, thiserror::Error)]
+pub enum DnsProgramError {
+    #[error("cannot start the DNS program on the leader")]
+    Start(#[source] io::Error),
+    #[error("the DNS program has ended with {0}")]
+    Failed(ExitStatus),
+    #[error("the DNS program took too long")]
+    TimedOut,
 }
 
 /// Also removes the record if it is dropped, because the order has timed out or the term has ended.
@@ -58,27 +67,46 @@ impl Drop for DnsRecord {
 impl ProgramCall {
     async fn clean_up(self) {
         if let Err(error) = self.run("cleanup").await {
-            warn!(record = self.name, %error, "cannot remove the DNS record of a challenge");
+            warn!(record = self.name, error = %Report(&error), "cannot remove the DNS record of a challenge");
         }
     }
 
-    /// The output of the program is dropped, because it can contain credentials.
     async fn run(&self, action: &str) -> Result<(), DnsProgramError> {
-        let mut command = tokio::process::Command::new(&self.program);
-        command.args([action, &self.name, &self.value]).kill_on_drop(true);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        match timeout(PROGRAM_TIME_MAX, command.status()).await {
-            Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(Ok(status)) => Err(format!("the DNS program has ended with {status}").into()),
-            Ok(Err(error)) => Err(format!("cannot start the DNS program on the leader: {error}").into()),
-            Err(_) => Err("the DNS program took too long".into()),
+        let arguments = [action, &self.name, &self.value];
+        match admin_program::exit_status(&self.program, &arguments, PROGRAM_TIME_MAX).await {
+            Ok(Some(status)) if status.success() => Ok(()),
+            Ok(Some(status)) => Err(DnsProgramError::Failed(status)),
+            Ok(None) => Err(DnsProgramError::TimedOut),
+            Err(error) => Err(DnsProgramError::Start(error)),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt;
+    use tokio::time::timeout;
+
     use super::*;
+
+    #[tokio::test]
+    async fn children_of_a_cancelled_program_are_killed() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pipe");
+        nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        // The program runs as `sh -c NAME VALUE`. Its child keeps the pipe open until it ends.
+        let call = ProgramCall {
+            program: "/bin/sh".into(),
+            name: "sleep 100 > \"$0\" & wait".into(),
+            value: path.to_str().unwrap().into(),
+        };
+        let mut pipe = tokio::select! {
+            result = call.run("-c") => panic!("the program has ended: {result:?}"),
+            pipe = tokio::fs::File::open(&path) => pipe.unwrap(),
+        };
+        let closed = timeout(Duration::from_secs(60), pipe.read_to_end(&mut Vec::new())).await;
+        closed.expect("the child has ended").unwrap();
+    }
 
     #[tokio::test]
     async fn record_of_a_cancelled_order_is_removed() {
