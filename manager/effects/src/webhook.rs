@@ -2,6 +2,7 @@
 //!
 //! The URL is a secret, so errors and logs never contain it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
@@ -11,8 +12,6 @@ use bytes::Bytes;
 use control::notifications::text::{self, WebhookContent};
 use control::topic::DeliveryError;
 use hyper::{Method, Request, Uri, header};
-use model::error_chain::Report;
-use model::foreign_text;
 use model::object::ClusterId;
 use model::object::notification::{Notification, NotificationFormat, NotificationTarget};
 use model::time::Timestamp;
@@ -24,7 +23,6 @@ use crate::host::EffectHost;
 
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
-const REASON_CHARS_MAX: usize = 200;
 
 /// Sends a message, or a heartbeat if `message` is `None`.
 pub async fn send(
@@ -33,19 +31,19 @@ pub async fn send(
     message: Option<&Notification>,
 ) -> Result<(), DeliveryError> {
     let cluster = host.local_tables().cluster().map(|cluster| cluster.id).unwrap_or_default();
-    let request = request(target, cluster, message, host.now()).ok_or("the URL is invalid")?;
-    let failed =
-        |error: &dyn std::error::Error| foreign_text::clean(&Report(error).to_string(), REASON_CHARS_MAX);
-    let client = OutsideClient::for_server(request.uri()).await.map_err(|error| failed(&error))?;
+    let request = request(target, cluster, message, host.now()).ok_or(DeliveryError::InvalidUrl)?;
+    let client = OutsideClient::for_server(request.uri())
+        .await
+        .map_err(|error| DeliveryError::Connection(Arc::new(error)))?;
     let response = timeout(REQUEST_TIME_MAX, client.send(request, RESPONSE_BYTES_MAX)).await;
     // The body of an error is not shown, because servers often repeat the URL in it.
     match response
-        .map_err(|_| "the server has not responded in time")?
-        .map_err(|error| failed(&error))?
+        .map_err(|_| DeliveryError::TimedOut)?
+        .map_err(|error| DeliveryError::Connection(Arc::new(error)))?
         .status()
     {
         status if status.is_success() => Ok(()),
-        status => Err(format!("the server has responded with the status {status}").into()),
+        status => Err(DeliveryError::Status(status)),
     }
 }
 

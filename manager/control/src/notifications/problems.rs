@@ -22,7 +22,7 @@ pub(crate) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
                 name: target.name.clone(),
             },
             summary: format!("Notifications cannot be delivered: {}", failure.reason),
-            effect: "The leader keeps trying.".into(),
+            effect: "The leader keeps trying, but drops messages whose content the target refuses.".into(),
             since: failure.since.to_rfc3339(),
             command: command("Test", format!("swarm notify test {}", target.name)),
             ..Problem::default()

@@ -61,7 +61,7 @@ impl QuorumAlarm {
         }
     }
 
-    /// Records that a target has accepted the message from `due`.
+    /// Records that a target has accepted the message from `due`, or has refused its content.
     pub fn delivered(&mut self, target: NotificationTargetId) {
         if !self.informed.remove(&target) {
             self.informed.insert(target);

@@ -1,7 +1,7 @@
 //! The topic for notifications: when the problems are observed, and when each target gets a request.
 //!
-//! Pure. A message is stored before it is sent, and removed after the target has accepted it. It is therefore only repeated
-//! if the leader fails in between. Not here: which messages exist (`queue`).
+//! Pure. A message is stored before it is sent, and removed after the target has accepted it or refused its content. It
+//! therefore only arrives twice if the leader fails in between. Not here: which messages exist (`queue`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -126,7 +126,7 @@ impl Topic for NotificationControl {
         for stored in tables.notification_targets.iter() {
             let delivery = self.deliveries.entry(stored.id).or_default();
             let mut next = NotificationTarget::clone(stored);
-            delivery.record_result(&mut next, view);
+            delivery.record_result(&mut next, view.now, view.wall);
             enqueue(&mut next, &observed, to_base36(random_bits(random)));
             if next != **stored {
                 decision.proposals.push(vec![ProposedChange::NotificationTarget(ObjectWrite::update(next))]);
@@ -170,22 +170,23 @@ impl NotificationControl {
 }
 
 impl TargetDelivery {
-    fn record_result(&mut self, target: &mut NotificationTarget, view: &ControlView<'_>) {
+    fn record_result(&mut self, target: &mut NotificationTarget, now: Monotonic, wall: Timestamp) {
         let Some((message, result)) = &self.last else { return };
         if matches!(self.state, DeliveryState::Ended) {
             self.state = match self.failures.checked_sub(1) {
-                Some(earlier) => DeliveryState::PausedUntil(view.now.plus(RETRY_PAUSES.pause_after(earlier))),
+                Some(earlier) => DeliveryState::PausedUntil(now.plus(RETRY_PAUSES.pause_after(earlier))),
                 None if target.gets_messages() => DeliveryState::Ready,
-                None => DeliveryState::PausedUntil(view.now.plus(HEARTBEAT_PERIOD)),
+                None => DeliveryState::PausedUntil(now.plus(HEARTBEAT_PERIOD)),
             };
         }
+        // A message that the target never accepts would block all later messages.
+        if !result.as_ref().is_err_and(DeliveryError::is_retryable) {
+            target.queue.retain(|waiting| Some(&waiting.id) != message.as_ref());
+        }
         match result {
-            Ok(()) => {
-                target.queue.retain(|waiting| Some(&waiting.id) != message.as_ref());
-                target.failure = None;
-            }
+            Ok(()) => target.failure = None,
             Err(error) => {
-                let since = target.failure.as_ref().map_or(view.wall, |failure| failure.since);
+                let since = target.failure.as_ref().map_or(wall, |failure| failure.since);
                 target.failure = Some(DeliveryFailure { since, reason: error.to_string() });
             }
         }
@@ -202,5 +203,40 @@ impl TargetDelivery {
         }
         self.state = DeliveryState::Sending;
         Some(ControlEffect::Notify(target.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+    use model::object::notification::NotificationFormat;
+    use model::object::sensitive::Sensitive;
+
+    use super::*;
+    use crate::notifications::sample;
+
+    #[test]
+    fn message_with_refused_content_does_not_block_later_messages() {
+        let now = Monotonic::default();
+        let wall = Timestamp::default();
+        for (status, next) in [(400, "b"), (413, "b"), (422, "b"), (401, "a"), (429, "a"), (503, "a")] {
+            let id = NotificationTargetId(1);
+            let url = Sensitive::new("http://receiver".into());
+            let mut target = NotificationTarget::new(id, "team".into(), url, NotificationFormat::Json);
+            target.queue.extend(["a", "b"].map(|message| sample(message.into(), wall)));
+            let mut topic = NotificationControl::default();
+            topic.deliveries.insert(id, TargetDelivery::default());
+
+            let result = Err(DeliveryError::Status(StatusCode::from_u16(status).unwrap()));
+            let event = EffectEvent::Notified { target: id, message: Some("a".into()), result };
+            topic.record_event(&ControlEvent::Effect(event), now);
+            let delivery = topic.deliveries.get_mut(&id).unwrap();
+            delivery.record_result(&mut target, now, wall);
+            assert!(target.failure.as_ref().unwrap().reason.contains(&status.to_string()), "{status}");
+
+            let effect = delivery.start(&Arc::new(target), now.plus(Duration::from_secs(60)));
+            let Some(ControlEffect::Notify(sent)) = effect else { panic!("{status}: {effect:?}") };
+            assert_eq!(sent.queue[0].id, next, "{status}");
+        }
     }
 }

@@ -2,10 +2,14 @@
 //!
 //! Pure. Not here: the code that carries out the effects (`effects`).
 
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::StatusCode;
 use model::engine_api::problem::Problem;
+use model::error_chain::Report;
+use model::foreign_text;
 use model::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate};
 use model::object::maintenance::NodeReplacement;
 use model::object::{NodeId, NotificationTarget, NotificationTargetId, ServiceId, VolumeJobId};
@@ -15,6 +19,9 @@ use crate::notifications::notices::Notice;
 use crate::rollouts::{PathCheck, QueryCheck};
 use crate::scaling::QueryResult;
 use crate::volumes::{JobStep, StoredJob};
+
+/// Length to which the cause of a failed delivery is cut.
+const REASON_CHARS_MAX: usize = 200;
 
 /// Work in the background. An effect never writes to the store, and ends with the term of the leader.
 #[derive(Debug)]
@@ -100,9 +107,31 @@ pub enum EffectEvent {
     EntryProgramEnded(Result<(), AdminProgramError>),
 }
 
-model::message_error! {
-    /// Why a target has not accepted a notification.
-    pub struct DeliveryError;
+/// Why a target has not accepted a notification.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum DeliveryError {
+    #[error("the URL is invalid")]
+    InvalidUrl,
+    /// The text contains the causes, because the server chooses parts of them, which must be cleaned.
+    #[error("{}", foreign_text::clean(&Report(.0.as_ref()).to_string(), REASON_CHARS_MAX))]
+    Connection(Arc<dyn Error + Send + Sync>),
+    #[error("the server has not responded in time")]
+    TimedOut,
+    #[error("the server has responded with the status {0}")]
+    Status(StatusCode),
+}
+
+impl DeliveryError {
+    /// Returns `false` if the target refuses the content of the message. Other failures affect all messages alike, and end
+    /// when the target is repaired.
+    pub fn is_retryable(&self) -> bool {
+        !matches!(
+            self,
+            Self::Status(
+                StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE | StatusCode::UNPROCESSABLE_ENTITY
+            )
+        )
+    }
 }
 
 /// Why a program of the admin has not succeeded.

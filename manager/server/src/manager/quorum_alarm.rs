@@ -38,8 +38,11 @@ impl ManagerHandle {
             let requests = due.iter().map(async |(id, message)| {
                 let target = tables.notification_targets.get(*id)?;
                 let result = webhook::send(&self, target, Some(message)).await;
-                result.inspect_err(|error| warn!(name = target.name, %error, "notification failed")).ok()?;
-                Some(*id)
+                if let Err(error) = &result {
+                    warn!(name = target.name, %error, "notification failed");
+                }
+                let is_repeated = result.is_err_and(|error| error.is_retryable());
+                (!is_repeated).then_some(*id)
             });
             for target in join_all(requests).await.into_iter().flatten() {
                 alarm.iter_mut().for_each(|alarm| alarm.delivered(target));
