@@ -10,9 +10,7 @@ pub fn errors_have_types(files: &[SourceFile]) -> Violations {
     let others = rust(files).filter(|file| !is_test(&file.path) && !is_within(&file.path, &PERMITTED));
     let untyped =
         others.filter(|file| has_string_error(without_tests(&without_comments_and_strings(&file.text))));
-    untyped
-        .map(|file| format!("{}: `String` is no error type: use an enum or `message_error!`", file.path))
-        .collect()
+    untyped.map(|file| format!("{}: `String` is no error type: use an enum or `anyhow`", file.path)).collect()
 }
 
 fn has_string_error(code: &str) -> bool {

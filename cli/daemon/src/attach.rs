@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use agent::runtime::docker::AttachmentSettings;
+use anyhow::anyhow;
 use api::{ApiError, ContainerAttachment};
 use hyper::StatusCode;
-use model::error_chain::Report;
 use model::limits::{ATTACH_WAIT, FRAME_BYTES_MAX};
 use model::object::TaskId;
 use model::wire::attach::{AttachRequest, AttachResponse};
@@ -15,11 +15,6 @@ use tokio::time::timeout;
 use transport::{Peer, StreamKind, StreamOpener};
 
 use super::running::RunningNode;
-
-model::message_error! {
-    /// Why no manager has responded to the request for an attachment.
-    struct AttachRequestError;
-}
 
 /// Attaches a container to the requested networks of the cluster, before the Docker Engine creates this container.
 /// Returns the settings with which the engine must create the container, or `None` if one of the networks does not
@@ -60,7 +55,7 @@ async fn request_from_managers(
         // attachment failed.
         let response =
             timeout(ATTACH_WAIT + ATTACH_WAIT / 4, request_from_manager(&open, manager, request)).await;
-        match response.unwrap_or_else(|_| Err("the request timed out".into())) {
+        match response.unwrap_or_else(|_| Err(anyhow!("the request timed out"))) {
             Ok(AttachResponse::Attached { task }) => return Ok(Some(task)),
             Ok(AttachResponse::Unknown { .. }) => return Ok(None),
             Ok(AttachResponse::NotAttachable { network }) => {
@@ -68,7 +63,8 @@ async fn request_from_managers(
                 return Err(ApiError::new(StatusCode::FORBIDDEN, message));
             }
             Ok(AttachResponse::Refused { reason }) => return Err(ApiError::internal(reason)),
-            Ok(AttachResponse::TryAgain { reason: why }) | Err(AttachRequestError(why)) => reason = why,
+            Ok(AttachResponse::TryAgain { reason: why }) => reason = why,
+            Err(error) => reason = format!("{error:#}"),
         }
     }
     let names: Vec<&str> = request.networks.iter().map(|network| network.network.as_str()).collect();
@@ -82,11 +78,8 @@ async fn request_from_manager(
     open: &StreamOpener,
     manager: Peer,
     request: &AttachRequest,
-) -> Result<AttachResponse, AttachRequestError> {
-    let mut stream = open(manager, StreamKind::Attach).await.map_err(|error| Report(&error).to_string())?;
-    let exchange = async {
-        write_message(&mut stream.send, request).await?;
-        expect_message(&mut stream.recv, FRAME_BYTES_MAX).await
-    };
-    exchange.await.map_err(|error| Report(&error).to_string().into())
+) -> anyhow::Result<AttachResponse> {
+    let mut stream = open(manager, StreamKind::Attach).await?;
+    write_message(&mut stream.send, request).await?;
+    Ok(expect_message(&mut stream.recv, FRAME_BYTES_MAX).await?)
 }

@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use agent::runtime::docker::{EngineHealth, EngineProgress};
-use api::{EngineInfo, EngineQueryError, describe_engine, ping_engine};
+use api::{EngineInfo, describe_engine, ping_engine};
+use model::error_chain::Report;
 use model::limits::{DESCRIBE_PERIOD, ENGINE_DESCRIBE_TIME_MAX, ENGINE_SILENCE_MAX};
 use model::object::node::EngineDescription;
 use tokio::sync::watch;
@@ -39,7 +40,7 @@ pub struct EngineWatch {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EngineState {
     /// Result of the last ping, with the reason if the ping failed. `None` before the first ping.
-    ping: Option<Result<(), EngineQueryError>>,
+    ping: Option<PingOutcome>,
     /// Time of the first ping in the current series of failures.
     silent_since: Option<Instant>,
     is_dead: bool,
@@ -50,9 +51,15 @@ pub struct EngineState {
     pub data_folder: Option<PathBuf>,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum PingOutcome {
+    Responded,
+    Failed { reason: String },
+}
+
 impl EngineState {
     pub fn is_available(&self) -> bool {
-        matches!(self.ping, Some(Ok(()))) && !self.hangs
+        matches!(self.ping, Some(PingOutcome::Responded)) && !self.hangs
     }
 
     pub fn health(&self) -> EngineHealth {
@@ -67,15 +74,15 @@ impl EngineState {
     /// yet.
     pub fn problem(&self) -> Option<String> {
         match self.ping.as_ref()? {
-            Err(reason) => Some(format!(
+            PingOutcome::Failed { reason } => Some(format!(
                 "this node cannot run containers: {reason}. Start the engine, or check it with `docker info`"
             )),
-            Ok(()) => self.hangs.then(|| HANGS.into()),
+            PingOutcome::Responded => self.hangs.then(|| HANGS.into()),
         }
     }
 
     fn is_known(&self) -> bool {
-        self.description.is_some() || matches!(self.ping, Some(Err(_)))
+        self.description.is_some() || matches!(self.ping, Some(PingOutcome::Failed { .. }))
     }
 }
 
@@ -152,26 +159,29 @@ impl EngineWatch {
                 true
             }
             Err(error) => {
-                debug!(%error, "docker engine responded to a ping, but did not describe itself");
+                debug!(error = %Report(&*error), "docker engine responded to a ping, but did not describe itself");
                 false
             }
         }
     }
 
-    fn note_ping(&self, ping: Result<(), EngineQueryError>) {
-        let ping = Some(ping);
+    fn note_ping(&self, ping: anyhow::Result<()>) {
+        let ping = Some(match ping {
+            Ok(()) => PingOutcome::Responded,
+            Err(error) => PingOutcome::Failed { reason: Report(&*error).to_string() },
+        });
         self.state.send_if_modified(|state| {
-            let was_available = state.ping.as_ref().map(Result::is_ok);
+            let was_available = state.ping.as_ref().map(|ping| *ping == PingOutcome::Responded);
             match &ping {
-                Some(Ok(())) if was_available != Some(true) => {
+                Some(PingOutcome::Responded) if was_available != Some(true) => {
                     info!(socket = %self.socket.display(), "docker engine responds, this node can run containers");
                 }
-                Some(Err(error)) if was_available != Some(false) => {
+                Some(PingOutcome::Failed { reason: error }) if was_available != Some(false) => {
                     warn!(socket = %self.socket.display(), %error, "docker engine does not respond, this node cannot run containers");
                 }
                 Some(_) | None => {}
             }
-            let has_failed = matches!(ping, Some(Err(_)));
+            let has_failed = matches!(ping, Some(PingOutcome::Failed { .. }));
             state.silent_since = has_failed.then(|| state.silent_since.unwrap_or_else(Instant::now));
             let is_dead = state.silent_since.is_some_and(|since| since.elapsed() >= ENGINE_DEAD_AFTER);
             let is_changed = state.ping != ping || state.is_dead != is_dead;
@@ -227,8 +237,11 @@ mod tests {
         tasks.spawn_until_stopped(serve_pings(UnixListener::bind(&socket).unwrap(), sender));
         tasks.spawn_until_stopped(engine.clone().follow());
         while !requests.recv().await.unwrap().ends_with("/info") {}
-        let expected =
-            EngineState { ping: Some(Ok(())), description: Some(known.clone()), ..EngineState::default() };
+        let expected = EngineState {
+            ping: Some(PingOutcome::Responded),
+            description: Some(known.clone()),
+            ..EngineState::default()
+        };
         assert_eq!(*engine.state().borrow(), expected);
         assert!(expected.is_available() && expected.problem().is_none());
         tasks.stop().await;
@@ -243,13 +256,15 @@ mod tests {
 
     #[test]
     fn a_node_starts_with_the_description_of_its_engine_if_there_is_one() {
+        use PingOutcome::*;
         let described = Some(EngineDescription::default());
+        let failed = Failed { reason: "no".into() };
         #[rustfmt::skip]
         let cases = [ // last ping, description, is the state sufficient to start the node
             (None,                   None,              false),
-            (Some(Ok(())),           None,              false),
-            (Some(Ok(())),           described.clone(), true),
-            (Some(Err("no".into())), None,              true),
+            (Some(Responded),        None,              false),
+            (Some(Responded),        described.clone(), true),
+            (Some(failed),           None,              true),
             (None,                   described,         true),
         ];
         for (ping, description, is_known) in cases {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use agent::runtime::docker::{ImageExchange, ImageNodes, ImageProgress};
 use api::{ImageFetch, ImageFetcher};
 use model::engine_api::image::{ImagePushEvent, ImagePushState};
-use model::error_chain::Report;
 
 use super::running::RunningNode;
 
@@ -38,7 +37,7 @@ pub fn image_fetcher(images: Arc<ImageExchange>) -> ImageFetcher {
             // Drops the event if the channel is full, so that a manager that reads slowly does not delay the transfer.
             let report = |now: ImageProgress| drop(progress.try_send(push_event(now)));
             let fetched = images.fetch(&image, Some(manager), &report).await;
-            fetched.map(drop).map_err(|error| Report(&error).to_string().into())
+            fetched.map(drop).map_err(anyhow::Error::from)
         })
     })
 }

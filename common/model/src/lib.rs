@@ -7,7 +7,7 @@
 //! - `limits`: limits that several modules use. `rate_limit`: enforces some of them. `backoff`: growing pauses.
 //! - `size`: parses sizes. `selector`: selects objects by their labels. `foreign_text`: cleans texts from other programs.
 //! - `metrics`: counters and histograms in Prometheus' text format. `program`: the version of this program.
-//! - `time`, `random`: times and random numbers. `error_chain`, `message_error`: the texts of errors.
+//! - `time`, `random`: times and random numbers. `error_chain`: the texts of errors.
 
 pub mod address_history;
 pub mod backoff;
@@ -18,7 +18,6 @@ pub mod identity;
 pub mod limits;
 pub mod manual_clock;
 pub mod member_state;
-mod message_error;
 pub mod metrics;
 pub mod object;
 pub mod peer;

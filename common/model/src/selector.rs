@@ -25,8 +25,16 @@ pub struct Selector {
     conditions: Vec<LabelCondition>,
 }
 
-crate::message_error! {
-    pub struct ParseSelectorError;
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ParseSelectorError {
+    #[error("the selector is empty")]
+    Empty,
+    #[error("the selector is longer than {SELECTOR_BYTES_MAX} bytes")]
+    TooLong,
+    #[error(
+        "invalid condition '{condition}' in the selector: use KEY, !KEY, KEY=VALUE, KEY!=VALUE, KEY in (A,B) or KEY notin (A,B)"
+    )]
+    Invalid { condition: String },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,10 +60,10 @@ impl FromStr for Selector {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text.trim().is_empty() {
-            return Err("the selector is empty".into());
+            return Err(ParseSelectorError::Empty);
         }
         if text.len() > SELECTOR_BYTES_MAX {
-            return Err(format!("the selector is longer than {SELECTOR_BYTES_MAX} bytes").into());
+            return Err(ParseSelectorError::TooLong);
         }
         let mut is_in_list = false;
         let parts = text.split(|letter| {
@@ -102,10 +110,7 @@ fn word(text: &str) -> Option<String> {
 }
 
 fn invalid(condition: &str) -> ParseSelectorError {
-    ParseSelectorError(format!(
-        "invalid condition '{}' in the selector: use KEY, !KEY, KEY=VALUE, KEY!=VALUE, KEY in (A,B) or KEY notin (A,B)",
-        foreign_text::clean(condition, QUOTED_CHARS_MAX)
-    ))
+    ParseSelectorError::Invalid { condition: foreign_text::clean(condition, QUOTED_CHARS_MAX) }
 }
 
 #[cfg(test)]

@@ -8,16 +8,12 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, anyhow, bail};
 use aws_lc_rs::digest::{SHA256, digest};
 use model::error_chain::Report;
 use model::identity::token::to_hex;
 use model::limits::STATE_FILE_BYTES_MAX;
 use model::object::task_error::{TaskCause, TaskError};
-
-model::message_error! {
-    /// Why the content of a state file is invalid.
-    struct StateFileDamage;
-}
 
 /// Why a state file could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -133,7 +129,7 @@ pub fn load(path: &Path, kind: &str) -> Result<Option<(u32, Vec<u8>)>, DiskError
         .map_err(DiskError::io("read", path))?;
     parse(&bytes, kind)
         .map(Some)
-        .map_err(|reason| DiskError::Damaged { path: path.to_path_buf(), reason: reason.into() })
+        .map_err(|reason| DiskError::Damaged { path: path.to_path_buf(), reason: format!("{reason:#}") })
 }
 
 /// Deletes a state file and the temporary file of an interrupted `save`. Does nothing if they do not exist.
@@ -154,25 +150,25 @@ pub fn sync_dir(folder: &Path) -> Result<(), DiskError> {
     File::open(folder).and_then(|file| file.sync_all()).map_err(DiskError::io("sync", folder))
 }
 
-fn parse(bytes: &[u8], kind: &str) -> Result<(u32, Vec<u8>), StateFileDamage> {
+fn parse(bytes: &[u8], kind: &str) -> anyhow::Result<(u32, Vec<u8>)> {
     if bytes.len() > STATE_FILE_BYTES_MAX {
-        return Err(format!("it is larger than {STATE_FILE_BYTES_MAX} bytes").into());
+        bail!("it is larger than {STATE_FILE_BYTES_MAX} bytes");
     }
-    let end = bytes.iter().position(|byte| *byte == b'\n').ok_or("its header is incomplete")?;
-    let header = std::str::from_utf8(&bytes[..end]).map_err(|_| "its header is not text")?;
+    let end = bytes.iter().position(|byte| *byte == b'\n').context("its header is incomplete")?;
+    let header = std::str::from_utf8(&bytes[..end]).map_err(|_| anyhow!("its header is not text"))?;
     let content = &bytes[end + 1..];
     let ["swarm", found, format, sum, length] = header.split(' ').collect::<Vec<_>>()[..] else {
-        return Err("its header is invalid".into());
+        bail!("its header is invalid");
     };
     if found != kind {
-        return Err(format!("it contains '{found}' instead of '{kind}'").into());
+        bail!("it contains '{found}' instead of '{kind}'");
     }
     if length.parse() != Ok(content.len()) {
-        return Err(format!("it has {} bytes of content instead of {length}", content.len()).into());
+        bail!("it has {} bytes of content instead of {length}", content.len());
     }
-    let format = format.parse().map_err(|_| "its format version is not a number")?;
+    let format = format.parse().map_err(|_| anyhow!("its format version is not a number"))?;
     if sum != checksum(kind, format, content) {
-        return Err("its checksum does not match".into());
+        bail!("its checksum does not match");
     }
     Ok((format, content.to_vec()))
 }

@@ -20,6 +20,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context as _, bail};
 use aws_lc_rs::digest::{Context, SHA256};
 
 use crate::disk::{DiskError, create_private_dir, sync_dir};
@@ -34,11 +35,6 @@ const CHECKSUM_BYTES: usize = 8;
 const HEAD_BYTES: usize = 4 + CHECKSUM_BYTES;
 /// Size of the mark after the first line of a journal: the length that is safely on disk, and a checksum.
 const MARK_BYTES: usize = 8 + CHECKSUM_BYTES;
-
-model::message_error! {
-    /// Why the header of a journal is invalid.
-    struct JournalHeaderError;
-}
 
 /// An open journal file. Only one process may have it open.
 #[derive(Debug)]
@@ -173,7 +169,7 @@ fn read(bytes: &[u8], header: &str) -> ParsedJournal {
             (length, Some(format!("the file has {} bytes instead of {length}", bytes.len())))
         }
         Ok(length) => (length, None),
-        Err(reason) => (bytes.len(), Some(reason.to_string())),
+        Err(reason) => (bytes.len(), Some(format!("{reason:#}"))),
     };
     let mut records = Vec::new();
     let mut at = header.len() + MARK_BYTES;
@@ -194,16 +190,16 @@ fn read(bytes: &[u8], header: &str) -> ParsedJournal {
 
 /// Returns the acknowledged length, up to which the journal was synced to disk. Returns the reason if this length is
 /// not readable.
-fn acknowledged(bytes: &[u8], header: &str) -> Result<usize, JournalHeaderError> {
+fn acknowledged(bytes: &[u8], header: &str) -> anyhow::Result<usize> {
     let Some(rest) = bytes.strip_prefix(header.as_bytes()) else {
         let found = String::from_utf8_lossy(&bytes[..bytes.len().min(header.len())]);
-        return Err(format!("the file starts with {found:?} instead of {header:?}").into());
+        bail!("the file starts with {found:?} instead of {header:?}");
     };
     let length = rest.first_chunk().map(|length| u64::from_be_bytes(*length));
     length
         .filter(|length| rest.starts_with(&mark(header, *length)))
         .and_then(|length| usize::try_from(length).ok())
-        .ok_or_else(|| "the acknowledged length is not readable".into())
+        .context("the acknowledged length is not readable")
 }
 
 fn mark(header: &str, length: u64) -> [u8; MARK_BYTES] {

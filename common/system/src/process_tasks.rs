@@ -13,11 +13,6 @@ use model::wire::logs::{LogLine, LogRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-model::message_error! {
-    /// Why the log of a task cannot be read.
-    pub struct ReadLogError;
-}
-
 /// Gives access to the tasks of this node that run as processes, without a container.
 pub trait ProcessTasks: Send + Sync + 'static {
     /// Returns a process task of this node, or `None` if it does not exist or runs as a container. Never waits.
@@ -41,7 +36,7 @@ pub trait ProcessTasks: Send + Sync + 'static {
 
     /// Reads the log of a task, even if the task has ended. `request.tasks` is ignored. An error in the stream is the
     /// reason why the rest of the log is missing.
-    fn logs(&self, task: TaskId, request: LogRequest) -> BoxStream<'static, Result<LogLine, ReadLogError>>;
+    fn logs(&self, task: TaskId, request: LogRequest) -> BoxStream<'static, anyhow::Result<LogLine>>;
 }
 
 /// A task that runs as a process.

@@ -2,76 +2,68 @@
 
 use std::collections::BTreeSet;
 
-use model::error_chain::Report;
+use anyhow::{anyhow, bail};
 use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, sha256};
 use model::wire::blobs::{BLOB_MESSAGE_BYTES_MAX, BLOB_REQUEST_TIME_MAX, BlobRequest, BlobResponse};
-use system::frame::{MessageError, expect_message, read_frame, write_frame, write_message};
+use system::frame::{expect_message, read_frame, write_frame, write_message};
 
 use crate::TransportStream;
 
-model::message_error! {
-    /// Why a blob could not be read or stored.
-    pub struct BlobAccessError from crate::OpenStreamError;
-}
-
 /// Reads and verifies a blob from the first manager that has it. Moves managers that fail to the end of the list, so that
 /// they do not delay the following blobs. The error contains the reason of each manager.
-pub async fn fetch_blob<M: Copy, F: Future<Output = Result<TransportStream, BlobAccessError>>>(
+pub async fn fetch_blob<M: Copy, F: Future<Output = anyhow::Result<TransportStream>>>(
     managers: &mut [M],
     open: impl Fn(M) -> F,
     digest: BlobDigest,
-) -> Result<Vec<u8>, BlobAccessError> {
+) -> anyhow::Result<Vec<u8>> {
     let mut reasons = BTreeSet::new();
     for _ in 0..managers.len() {
         let reason = match exchange(open(managers[0]), &BlobRequest::Read { digest }, None).await {
             Ok((_, Some(blob))) if sha256(&blob) == digest => return Ok(blob),
             Ok(_) => "a manager has sent other data".into(),
-            Err(error) => error.to_string(),
+            Err(error) => format!("{error:#}"),
         };
         reasons.insert(reason);
         managers.rotate_left(1);
     }
-    Err(if reasons.is_empty() {
-        "no manager is available".into()
-    } else {
-        Vec::from_iter(reasons).join("; ").into()
-    })
+    if reasons.is_empty() {
+        bail!("no manager is available");
+    }
+    Err(anyhow!(Vec::from_iter(reasons).join("; ")))
 }
 
 /// Sends a `Store` request with its blob, or a `Keep` request. Returns the blobs of the request that the manager stores.
 pub async fn request_blobs(
-    open: impl Future<Output = Result<TransportStream, BlobAccessError>>,
+    open: impl Future<Output = anyhow::Result<TransportStream>>,
     request: &BlobRequest,
     blob: Option<&[u8]>,
-) -> Result<BTreeSet<BlobDigest>, BlobAccessError> {
+) -> anyhow::Result<BTreeSet<BlobDigest>> {
     match exchange(open, request, blob).await? {
         (BlobResponse::Stored { digests }, _) => Ok(digests),
-        (BlobResponse::Found | BlobResponse::Failed { .. }, _) => Err("unexpected response type".into()),
+        (BlobResponse::Found | BlobResponse::Failed { .. }, _) => Err(anyhow!("unexpected response type")),
     }
 }
 
 async fn exchange(
-    open: impl Future<Output = Result<TransportStream, BlobAccessError>>,
+    open: impl Future<Output = anyhow::Result<TransportStream>>,
     request: &BlobRequest,
     blob: Option<&[u8]>,
-) -> Result<(BlobResponse, Option<Vec<u8>>), BlobAccessError> {
+) -> anyhow::Result<(BlobResponse, Option<Vec<u8>>)> {
     let exchange = async {
         let mut stream = open.await?;
-        let text = |error: MessageError| Report(&error).to_string();
-        write_message(&mut stream.send, request).await.map_err(text)?;
+        write_message(&mut stream.send, request).await?;
         if let Some(blob) = blob {
-            write_frame(&mut stream.send, blob).await.map_err(text)?;
+            write_frame(&mut stream.send, blob).await?;
         }
-        match expect_message(&mut stream.recv, BLOB_MESSAGE_BYTES_MAX).await.map_err(text)? {
-            BlobResponse::Failed { reason } => Err(BlobAccessError(reason)),
+        match expect_message(&mut stream.recv, BLOB_MESSAGE_BYTES_MAX).await? {
+            BlobResponse::Failed { reason } => Err(anyhow!(reason)),
             stored @ BlobResponse::Stored { .. } => Ok((stored, None)),
             BlobResponse::Found => {
-                Ok((BlobResponse::Found, read_frame(&mut stream.recv, BLOB_BYTES_MAX).await.map_err(text)?))
+                Ok((BlobResponse::Found, read_frame(&mut stream.recv, BLOB_BYTES_MAX).await?))
             }
         }
     };
-    let late =
-        |_| Err(format!("a manager did not respond within {} s", BLOB_REQUEST_TIME_MAX.as_secs()).into());
+    let late = |_| Err(anyhow!("a manager did not respond within {} s", BLOB_REQUEST_TIME_MAX.as_secs()));
     tokio::time::timeout(BLOB_REQUEST_TIME_MAX, exchange).await.unwrap_or_else(late)
 }
 
@@ -85,7 +77,7 @@ mod tests {
     async fn managers_that_fail_hang_or_send_other_data_are_skipped() {
         let open = |manager: &'static str| async move {
             match manager {
-                "down" => return Err("unreachable".into()),
+                "down" => bail!("unreachable"),
                 "hangs" => std::future::pending().await,
                 _ => {}
             }

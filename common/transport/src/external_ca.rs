@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -35,11 +36,6 @@ const MESSAGE_CHARS_MAX: usize = 200;
 /// Port of an `https` URL that does not contain a port.
 const HTTPS_PORT: u16 = 443;
 
-model::message_error! {
-    /// Why an external CA has returned no valid certificate.
-    pub struct SigningFailure;
-}
-
 /// A request to an external CA for a node certificate.
 #[derive(Clone, Debug)]
 pub struct ExternalCaRequest {
@@ -68,9 +64,9 @@ pub struct ExternalError {
 pub async fn sign(me: &NodeIdentity, request: ExternalCaRequest) -> Result<String, ExternalError> {
     let outcome = match tokio::time::timeout(EXTERNAL_CA_WAIT, exchange(me, &request)).await {
         Ok(answer) => answer.and_then(|answer| check(&request, answer)),
-        Err(_) => Err(format!("no response within {} s", EXTERNAL_CA_WAIT.as_secs()).into()),
+        Err(_) => Err(anyhow!("no response within {} s", EXTERNAL_CA_WAIT.as_secs())),
     };
-    outcome.map_err(|reason| ExternalError { url: request.url, reason: reason.into() })
+    outcome.map_err(|reason| ExternalError { url: request.url, reason: format!("{reason:#}") })
 }
 
 /// Response of CFSSL to a `sign` request.
@@ -123,19 +119,19 @@ fn request_pem(der: &[u8]) -> String {
 }
 
 /// Splits an `https` URL into host, port and path.
-fn split_url(url: &str) -> Result<(&str, u16, &str), SigningFailure> {
-    let rest = url.strip_prefix("https://").ok_or("the URL must begin with https://")?;
+fn split_url(url: &str) -> anyhow::Result<(&str, u16, &str)> {
+    let rest = url.strip_prefix("https://").context("the URL must begin with https://")?;
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => {
-            (host, port.parse().map_err(|_| format!("invalid port {port}"))?)
+            (host, port.parse().map_err(|_| anyhow!("invalid port {port}"))?)
         }
         _ => (authority, HTTPS_PORT),
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let plain = url.bytes().all(|byte| byte.is_ascii_graphic());
     if host.is_empty() || !plain || host.contains('@') {
-        return Err("the URL has no valid host".into());
+        bail!("the URL has no valid host");
     }
     Ok((host, port, if path.is_empty() { "/" } else { path }))
 }
@@ -146,76 +142,73 @@ fn host_header(host: &str, port: u16) -> String {
     if port == HTTPS_PORT { host } else { format!("{host}:{port}") }
 }
 
-async fn exchange(me: &NodeIdentity, request: &ExternalCaRequest) -> Result<Response<Bytes>, SigningFailure> {
+async fn exchange(me: &NodeIdentity, request: &ExternalCaRequest) -> anyhow::Result<Response<Bytes>> {
     let (host, port, path) = split_url(&request.url)?;
     let mut roots = root_store(me.roots());
-    roots.add_parsable_certificates(certificates_from_pem(&request.root_pem).map_err(to_text)?);
+    roots.add_parsable_certificates(certificates_from_pem(&request.root_pem)?);
     let mut config = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(to_text)?
+        .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_root_certificates(roots)
-        .with_client_auth_cert(me.chain().to_vec(), me.key().to_tls())
-        .map_err(to_text)?;
+        .with_client_auth_cert(me.chain().to_vec(), me.key().to_tls())?;
     config.resumption = Resumption::disabled();
-    let name = ServerName::try_from(host.to_string()).map_err(to_text)?;
-    let socket = TcpStream::connect((host, port)).await.map_err(to_text)?;
-    let stream = TlsConnector::from(Arc::new(config)).connect(name, socket).await.map_err(to_text)?;
+    let name = ServerName::try_from(host.to_string())?;
+    let socket = TcpStream::connect((host, port)).await?;
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, socket).await?;
     let request = Request::post(path)
         .header(header::HOST, host_header(host, port))
         .header(header::CONTENT_TYPE, "application/json")
-        .body(Full::from(body(request)))
-        .map_err(to_text)?;
-    let response = http_client::send(stream, request).await.map_err(to_text)?;
+        .body(Full::from(body(request)))?;
+    let response = http_client::send(stream, request).await?;
     receive(response).await
 }
 
 /// Simple servers send no length, and close the connection without ending TLS. Such an error can be ignored, because
 /// truncated JSON is invalid.
-async fn receive(response: Response<ResponseBody>) -> Result<Response<Bytes>, SigningFailure> {
+async fn receive(response: Response<ResponseBody>) -> anyhow::Result<Response<Bytes>> {
     let (head, mut body) = response.into_parts();
     let mut bytes = Vec::new();
     while let Ok(Some(chunk)) = body.chunk().await {
         bytes.extend(chunk);
         if bytes.len() > EXTERNAL_CA_ANSWER_BYTES_MAX {
-            return Err(to_text(HttpError::TooLarge));
+            return Err(HttpError::TooLarge.into());
         }
     }
     Ok(Response::from_parts(head, bytes.into()))
 }
 
-fn to_text(error: impl std::fmt::Display) -> SigningFailure {
-    SigningFailure(error.to_string())
-}
-
 /// Parses the HTTP response and returns its certificate in PEM format. Fails if the certificate does not match the
 /// node, role, cluster, key or root certificate of the request.
-fn check(request: &ExternalCaRequest, answer: Response<Bytes>) -> Result<String, SigningFailure> {
+fn check(request: &ExternalCaRequest, answer: Response<Bytes>) -> anyhow::Result<String> {
     let leaf = parse_response(answer.status().as_u16(), answer.body())?;
-    let wrong = |error: &dyn std::fmt::Display| format!("the returned certificate is invalid: {error}");
-    let chain = certificates_from_pem(&leaf).map_err(|error| wrong(&error))?;
-    let roots = certificates_from_pem(&request.root_pem).map_err(|error| wrong(&error))?;
-    let facts = NodeCertificate::from_der(&chain[0]).map_err(|error| wrong(&error))?;
-    if (facts.node, facts.cluster, facts.role) != (request.node, request.cluster, request.role) {
-        return Err(wrong(&"it is for another node, cluster or role").into());
-    }
-    let (_, csr) = X509CertificationRequest::from_der(&request.csr).map_err(|error| wrong(&error))?;
-    if csr.certification_request_info.subject_pki.subject_public_key.data != facts.public_key {
-        return Err(wrong(&"it is for another key").into());
-    }
-    check_chain(&facts, &chain, &roots).map_err(|reason| wrong(&reason))?;
+    check_certificate(request, &leaf).context("the returned certificate is invalid")?;
     Ok(leaf)
 }
 
+fn check_certificate(request: &ExternalCaRequest, leaf: &str) -> anyhow::Result<()> {
+    let chain = certificates_from_pem(leaf)?;
+    let roots = certificates_from_pem(&request.root_pem)?;
+    let facts = NodeCertificate::from_der(&chain[0])?;
+    if (facts.node, facts.cluster, facts.role) != (request.node, request.cluster, request.role) {
+        bail!("it is for another node, cluster or role");
+    }
+    let (_, csr) = X509CertificationRequest::from_der(&request.csr)?;
+    if csr.certification_request_info.subject_pki.subject_public_key.data != facts.public_key {
+        bail!("it is for another key");
+    }
+    check_chain(&facts, &chain, &roots)?;
+    Ok(())
+}
+
 /// Parses a response of CFSSL and returns the certificate in PEM format.
-pub fn parse_response(status: u16, body: &[u8]) -> Result<String, SigningFailure> {
+pub fn parse_response(status: u16, body: &[u8]) -> anyhow::Result<String> {
     let body: Result<CfsslResponse, _> = serde_json::from_slice(body);
     match body {
         Ok(CfsslResponse { success: true, result: Some(signed), .. }) => Ok(signed.certificate),
         Ok(CfsslResponse { errors, .. }) => {
             let messages: Vec<String> = errors.into_iter().map(|error| printable(&error.message)).collect();
-            Err(format!("the request was rejected (HTTP {status}): {}", messages.join("; ")).into())
+            Err(anyhow!("the request was rejected (HTTP {status}): {}", messages.join("; ")))
         }
-        Err(_) => Err(format!("the response is not in CFSSL's format (HTTP {status})").into()),
+        Err(_) => Err(anyhow!("the response is not in CFSSL's format (HTTP {status})")),
     }
 }
 
@@ -249,7 +242,7 @@ mod tests {
             ("https://ca:x/",                             Err("invalid port x".into())),
         ];
         for (url, expected) in cases {
-            assert_eq!(split_url(url), expected, "{url}");
+            assert_eq!(split_url(url).map_err(|error| format!("{error:#}")), expected, "{url}");
         }
     }
 
@@ -314,7 +307,7 @@ mod tests {
             (500, "html", Err("the response is not in CFSSL's format (HTTP 500)")),
         ];
         for (status, answer, expected) in cases {
-            let found = parse_response(status, answer.as_bytes()).map_err(String::from);
+            let found = parse_response(status, answer.as_bytes()).map_err(|error| format!("{error:#}"));
             assert_eq!(found.as_deref().map_err(String::as_str), expected, "{answer}");
         }
     }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use anyhow::anyhow;
 use bytes::Bytes;
 use control::load::LoadQuery;
 use control::problems::{self, ProblemView};
@@ -33,8 +34,6 @@ use model::wire::logs::LogRequest;
 use store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
 use system::backup::BackupMeta;
 use system::blob::BlobFolder;
-use transport::blob_client::BlobAccessError;
-use transport::external_ca::SigningFailure;
 use transport::{OpenStreamError, TransportStream};
 use volume_io::VolumeNodes;
 
@@ -232,8 +231,8 @@ pub trait ClusterControl: VolumeNodes + 'static {
     fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>>;
 
     /// Syncs a blob to the disks of a majority of the managers. Otherwise, returns the reasons of the managers.
-    fn store_blob(&self, _: Bytes) -> BoxFuture<'_, Result<BlobDigest, BlobAccessError>> {
-        Box::pin(std::future::ready(Err("blobs are not supported".into())))
+    fn store_blob(&self, _: Bytes) -> BoxFuture<'_, anyhow::Result<BlobDigest>> {
+        Box::pin(std::future::ready(Err(anyhow!("blobs are not supported"))))
     }
 
     /// Queries which managers store these blobs. They then keep the blobs for an hour, even if no config refers to them.
@@ -252,8 +251,8 @@ pub trait ClusterControl: VolumeNodes + 'static {
         &'a self,
         _external: Vec<&'a ExternalAuthority>,
         _root_pem: &'a str,
-    ) -> BoxFuture<'a, Result<(), SigningFailure>> {
-        Box::pin(std::future::ready(Err("external CAs are not supported".into())))
+    ) -> BoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(std::future::ready(Err(anyhow!("external CAs are not supported"))))
     }
 
     /// Creates an ACME account with the credentials of an external account, and returns its key.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, bail};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use hyper::header::{HeaderName, HeaderValue};
@@ -22,7 +23,7 @@ use crate::context::ApiContext;
 use crate::engine::exchange::{exchange, start_http, with_uri};
 use crate::engine::proxy::EngineProxy;
 use crate::host::{ApiHost, ClusterControl};
-use crate::http::body::{HttpBody, ReadResponseError, empty_body, read_response_body};
+use crate::http::body::{HttpBody, empty_body, read_response_body};
 use crate::http::connection::ApiClientConnection;
 use crate::http::error::ApiError;
 use crate::http::request::RequestTarget;
@@ -195,9 +196,9 @@ impl MissingNodes {
 pub(crate) async fn read_document(response: Response<HttpBody>) -> Result<Value, ApiError> {
     let status = response.status();
     let body = read_response_body(response.into_body(), CLUSTER_VIEW_DOCUMENT_BYTES_MAX).await;
-    let bytes = body.map_err(ApiError::unavailable)?;
+    let bytes = body.map_err(|error| ApiError::unavailable(format!("{error:#}")))?;
     if status == StatusCode::OK {
-        return parse_document(&bytes).map_err(ApiError::unavailable);
+        return parse_document(&bytes).map_err(|error| ApiError::unavailable(format!("{error:#}")));
     }
     let message =
         serde_json::from_slice(&bytes).map_or_else(|_| status.to_string(), |body: ErrorBody| body.message);
@@ -206,16 +207,16 @@ pub(crate) async fn read_document(response: Response<HttpBody>) -> Result<Value,
 
 /// Parses the response of a node. Rejects a response that would need far more memory than its text, for example because
 /// it contains millions of small objects.
-fn parse_document(json: &[u8]) -> Result<Value, ReadResponseError> {
+fn parse_document(json: &[u8]) -> anyhow::Result<Value> {
     let memory = |byte: &u8| match byte {
         b'{' => 640, // even a small object has space for 11 fields
         b'[' | b',' => 128,
         _ => 1,
     };
     if json.iter().map(memory).sum::<u64>() > CLUSTER_VIEW_DOCUMENT_MEMORY_MAX {
-        return Err("the response contains too many values".into());
+        bail!("the response contains too many values");
     }
-    serde_json::from_slice(json).map_err(|error| format!("invalid response: {error}").into())
+    serde_json::from_slice(json).context("invalid response")
 }
 
 #[cfg(test)]

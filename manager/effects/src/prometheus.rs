@@ -2,6 +2,7 @@
 //!
 //! Operators choose the queries, but not the server. Otherwise, they could make a manager send requests to any address.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,16 +30,17 @@ pub async fn query_versions(host: &dyn EffectHost, check: &QueryCheck) -> Option
     // Without old tasks to compare with, only the limit applies.
     let old = if let Some(old) = &check.old { query(host, old).await } else { Ok(0.0) };
     let both = query(host, &check.new).await.and_then(|new| Ok((old?, new)));
-    both.inspect_err(|error| warn!(service.id = %check.service, %error, "query of a rollout failed")).ok()
+    both.inspect_err(
+        |error| warn!(service.id = %check.service, error = %Report(error), "query of a rollout failed"),
+    )
+    .ok()
 }
 
 /// Returns the URL of the server, or an error for users.
 fn server(cluster: Option<&Cluster>) -> Result<Uri, PrometheusQueryError> {
     let url = cluster.and_then(|cluster| cluster.spec.labels.policy().prometheus.as_ref());
     let url = url.and_then(|url| url.parse::<Uri>().ok()).filter(|url| url.host().is_some());
-    url.ok_or_else(|| {
-        "the cluster has no server for queries. Set it with `swarm update --prometheus URL`".into()
-    })
+    url.ok_or(PrometheusQueryError::NoServer)
 }
 
 /// Returns the single number that is the result of a query.
@@ -50,36 +52,36 @@ pub async fn query(host: &dyn EffectHost, query: &str) -> Result<f64, Prometheus
         Request::post(format!("{scheme}://{host}{}/api/v1/query", server.path().trim_end_matches('/')))
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(Bytes::from(format!("query={}", utf8_percent_encode(query, NON_ALPHANUMERIC))))
-            .map_err(|error| error.to_string())?;
-    let client = OutsideClient::for_server(&server).await.map_err(|error| error.to_string())?;
+            .map_err(|error| PrometheusQueryError::Request(Arc::new(error)))?;
+    let client = OutsideClient::for_server(&server)
+        .await
+        .map_err(|error| PrometheusQueryError::Request(Arc::new(error)))?;
     let response = timeout(QUERY_TIME_MAX, client.send(request, RESPONSE_BYTES_MAX)).await;
-    let response = response.map_err(|_| format!("no response from {host}: timed out"))?;
-    let response = response.map_err(|error| format!("no response from {host}: {}", Report(&error)))?;
+    let response = response.map_err(|_| PrometheusQueryError::TimedOut { host: host.into() })?;
+    let response = response
+        .map_err(|error| PrometheusQueryError::NoResponse { host: host.into(), source: Arc::new(error) })?;
     match serde_json::from_slice(response.body()) {
         Ok(document) => number(&document),
-        Err(_) => {
-            Err(format!("{host} has responded with the status {}, and not with JSON", response.status())
-                .into())
-        }
+        Err(_) => Err(PrometheusQueryError::NotJson { host: host.into(), status: response.status() }),
     }
 }
 
 /// An empty result is an error instead of zero, because a stopped exporter must not stop a service.
 fn number(document: &Value) -> Result<f64, PrometheusQueryError> {
     if let Some(message) = document["error"].as_str() {
-        return Err(foreign_text::clean(message, MESSAGE_CHARS_MAX).into());
+        return Err(PrometheusQueryError::Rejected(foreign_text::clean(message, MESSAGE_CHARS_MAX)));
     }
     let result = &document["data"]["result"];
     let sample = match (document["data"]["resultType"].as_str(), result.as_array().map(Vec::as_slice)) {
         (Some("scalar"), _) => result,
         (Some("vector"), Some([series])) => &series["value"],
         (Some("vector"), Some([])) => {
-            return Err("the result is empty. If this means 0, append `or vector(0)`".into());
+            return Err(PrometheusQueryError::Empty);
         }
-        _ => return Err("the result has several values. Combine them, for example with sum()".into()),
+        _ => return Err(PrometheusQueryError::SeveralValues),
     };
     let number = sample[1].as_str().and_then(|text| text.parse::<f64>().ok());
-    number.filter(|number| number.is_finite()).ok_or_else(|| "the result is not a finite number".into())
+    number.filter(|number| number.is_finite()).ok_or(PrometheusQueryError::NotFinite)
 }
 
 #[cfg(test)]

@@ -8,11 +8,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use api::audit::Audit;
 use api::audit::select::AuditFilter;
 use control::load::{LeaderLoad, LoadQuery};
 use model::engine_api::access::AuditAnswer;
-use model::error_chain::Report;
 use model::limits::{FRAME_BYTES_MAX, LEADER_WAIT};
 use model::object::{FeatureLevel, NodeId, Version};
 use model::random::{Random, SystemRandom};
@@ -28,11 +28,6 @@ use transport::{Peer, StreamKind, Transport, TransportStream};
 const MANAGER_CALL_WAIT: Duration = Duration::from_millis(1_000);
 /// Maximum time that another manager can take to return its part of the audit log, or its feature level.
 const MANAGER_QUERY_WAIT: Duration = Duration::from_secs(3);
-
-model::message_error! {
-    /// Why another manager has not responded to a query.
-    pub struct ManagerQueryError;
-}
 
 /// Request from one manager to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -270,16 +265,10 @@ impl Forward {
     }
 
     /// Reads the audit records of another manager. Returns a reason if this fails.
-    pub async fn audit_of(
-        &self,
-        peer: Peer,
-        selection: AuditFilter,
-    ) -> Result<AuditAnswer, ManagerQueryError> {
+    pub async fn audit_of(&self, peer: Peer, selection: AuditFilter) -> anyhow::Result<AuditAnswer> {
         match self.query(peer, ManagerRequest::Audit(selection)).await? {
-            ManagerResponse::Audit(json) => {
-                serde_json::from_slice(&json).map_err(|error| error.to_string().into())
-            }
-            _ => Err("unexpected response type".into()),
+            ManagerResponse::Audit(json) => serde_json::from_slice(&json).map_err(anyhow::Error::from),
+            _ => Err(anyhow!("unexpected response type")),
         }
     }
 
@@ -292,17 +281,14 @@ impl Forward {
     }
 
     /// Sends a request to a manager that need not be the leader. Returns a reason if this fails.
-    async fn query(&self, peer: Peer, request: ManagerRequest) -> Result<ManagerResponse, ManagerQueryError> {
+    async fn query(&self, peer: Peer, request: ManagerRequest) -> anyhow::Result<ManagerResponse> {
         let exchange = async {
-            let opened = self.transport.open(peer, StreamKind::Manager).await;
-            let mut stream = opened.map_err(|error| Report(&error).to_string())?;
-            let describe = |error: MessageError| Report(&error).to_string();
-            write_message(&mut stream.send, &request).await.map_err(describe)?;
-            expect_message(&mut stream.recv, FRAME_BYTES_MAX).await.map_err(describe)
+            let mut stream = self.transport.open(peer, StreamKind::Manager).await?;
+            write_message(&mut stream.send, &request).await?;
+            Ok(expect_message(&mut stream.recv, FRAME_BYTES_MAX).await?)
         };
         let result = tokio::time::timeout(MANAGER_QUERY_WAIT, exchange).await;
-        let late = |_| Err(format!("no response within {} s", MANAGER_QUERY_WAIT.as_secs()));
-        result.unwrap_or_else(late).map_err(ManagerQueryError)
+        result.map_err(|_| anyhow!("no response within {} s", MANAGER_QUERY_WAIT.as_secs()))?
     }
 
     /// Returns the load that the leader knows, as JSON.

@@ -21,6 +21,7 @@ use hyper::{Method, Request, StatusCode, header};
 use model::backoff::Backoff;
 use model::engine_api::convert::secret_value_from_api;
 use model::engine_api::secret_provider::{GET_SECRET, PLUGIN_MEDIA_TYPE, SecretAnswer, SecretRequest};
+use model::error_chain::Report;
 use model::foreign_text;
 use model::limits::WITHHELD_REASON_CHARS_MAX;
 use model::object::PayloadKind;
@@ -46,13 +47,8 @@ const SECRET_DRIVER_RETRY_MIN: Duration = Duration::from_millis(500);
 /// Maximum pause between two requests for a secret's value that a provider did not return.
 const SECRET_DRIVER_RETRY_MAX: Duration = Duration::from_secs(10);
 
-model::message_error! {
-    /// Why a task does not receive the value of a secret. Users see this text.
-    pub struct WithheldSecret;
-}
-
 /// A requested secret, and its value or the reason why the value is not available yet.
-pub type SecretDriverResult = (PayloadKey, Result<SensitiveBytes, WithheldSecret>);
+pub type SecretDriverResult = (PayloadKey, anyhow::Result<SensitiveBytes>);
 
 /// All secret providers of this manager. Clones are handles to the same state.
 #[derive(Clone, Debug, Default)]
@@ -65,7 +61,7 @@ pub struct SecretDrivers {
 /// Why a provider returned no value.
 #[derive(Debug, thiserror::Error)]
 enum DriverError {
-    #[error("no provider listens at {}: {source}", socket.display())]
+    #[error("no provider listens at {}", socket.display())]
     Connect { socket: PathBuf, source: std::io::Error },
     #[error("its provider did not respond within {} s", SECRET_DRIVER_WAIT.as_secs())]
     TooLate,
@@ -80,6 +76,11 @@ enum DriverError {
     Refused(String),
     #[error("its provider sent an invalid value: {0}")]
     Value(String),
+}
+
+/// Returns the text of an error for the node and for users. The provider chooses parts of this text.
+pub fn withheld_reason(error: &anyhow::Error) -> String {
+    foreign_text::clean(&format!("{error:#}"), WITHHELD_REASON_CHARS_MAX)
 }
 
 impl SecretDrivers {
@@ -150,13 +151,10 @@ impl SecretDrivers {
                 Err(error) => error,
             };
             if backoff.is_first() {
-                warn!(secret, driver, task.id = task, error = %failed, "secret driver returned no value, retrying");
+                warn!(secret, driver, task.id = task, error = %Report(&failed), "secret driver returned no value, retrying");
             }
-            let why = foreign_text::clean(
-                &format!("secret {secret}: driver {driver}: {failed}"),
-                WITHHELD_REASON_CHARS_MAX,
-            );
-            if responses.send((key, Err(why.into()))).await.is_err() {
+            let why = anyhow::Error::new(failed).context(format!("secret {secret}: driver {driver}"));
+            if responses.send((key, Err(why))).await.is_err() {
                 return;
             }
             tokio::time::sleep(backoff.next_pause()).await;

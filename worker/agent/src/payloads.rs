@@ -127,7 +127,7 @@ impl TaskPayloads {
             };
             let data = if payload.templated {
                 expand_payload(*kind, &payload.data, &known)
-                    .map_err(|reason| refused(format!("expanding it failed: {reason}")))?
+                    .map_err(|reason| refused(format!("expanding it failed: {reason:#}")))?
             } else {
                 payload.data.clone()
             };

@@ -81,7 +81,9 @@ impl TaskLocations {
             }
             _ if is_known => Ok(before),
             Some(Err(reason)) => Err(reason),
-            None => Err("the daemon of the task's node does not respond".into()),
+            None => {
+                Err(AddressLookupError { reason: "the daemon of the task's node does not respond".into() })
+            }
         }
     }
 

@@ -164,11 +164,12 @@ pub enum DaemonRequest {
     Wake(ServiceId),
 }
 
-model::message_error! {
-    /// Why the addresses of a task are unknown.
-    #[derive(Serialize, Deserialize)]
-    #[serde(transparent)]
-    pub struct AddressLookupError;
+/// Why the addresses of a task are unknown. This is a message from the daemon, so its causes are part of the text.
+#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
+#[serde(transparent)]
+#[error("{reason}")]
+pub struct AddressLookupError {
+    pub reason: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

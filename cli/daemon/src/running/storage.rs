@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use agent::runtime::docker::{DiskLevel, ImageCleaner, ImageExchange};
-use api::{ImageFetchFailure, NodeStorage};
+use anyhow::{Context, bail};
+use api::NodeStorage;
 use futures_util::future::BoxFuture;
 use model::engine_api::disk::NodeDiskUsage;
-use model::error_chain::Report;
 use model::object::image::{ImageContent, ImageDigest};
 use model::object::node::NodeProblem;
 use model::time::Clock;
@@ -110,13 +110,13 @@ impl NodeStorage for LocalStorage {
         &'a self,
         content: ImageContent,
         archive: &'a mut (dyn AsyncRead + Send + Unpin),
-    ) -> BoxFuture<'a, Result<String, ImageFetchFailure>> {
+    ) -> BoxFuture<'a, anyhow::Result<String>> {
         Box::pin(async move {
-            let images = self.images.as_ref().ok_or("this manager has no Docker Engine")?;
+            let images = self.images.as_ref().context("this manager has no Docker Engine")?;
             if disk_space::level(self.folders()) == DiskLevel::NearlyFull {
-                return Err("the disk of this manager is nearly full".into());
+                bail!("the disk of this manager is nearly full");
             }
-            images.load_upload(&content, archive).await.map_err(|error| Report(&error).to_string().into())
+            images.load_upload(&content, archive).await.map_err(anyhow::Error::from)
         })
     }
 

@@ -1,10 +1,11 @@
 //! Parses `.env` and the files of `env_file`: lines of `KEY=VALUE`, with the quotes and comments that Compose supports.
 
+use anyhow::anyhow;
+
 use super::interpolate::{Interpolation, Variables};
-use super::problem::StackValueError;
 
 /// Line number and message of an error. The first line has the number 1.
-pub type LineError = (usize, StackValueError);
+pub type LineError = (usize, anyhow::Error);
 
 /// Adds the variables of a file to `variables`, where they replace earlier values.
 ///
@@ -42,7 +43,7 @@ pub fn parse(text: &str, environment: &Variables, variables: &mut Variables) -> 
                 // A quoted value can have several lines.
                 let quoted = &text[line_end - value.len() + 1..];
                 let end = closing_quote(quoted, quote)
-                    .ok_or_else(|| (line, format!("the value of `{key}` has no closing `{quote}`").into()))?;
+                    .ok_or_else(|| (line, anyhow!("the value of `{key}` has no closing `{quote}`")))?;
                 line += quoted[..end].matches('\n').count();
                 let rest = &quoted[end..];
                 at = rest.find('\n').map_or(text.len(), |next| text.len() - rest.len() + next + 1);
@@ -70,9 +71,9 @@ pub fn parse_raw(text: &str, environment: &Variables, variables: &mut Variables)
     }
 }
 
-fn checked_key(key: &str) -> Result<&str, StackValueError> {
+fn checked_key(key: &str) -> anyhow::Result<&str> {
     let is_valid = !key.is_empty() && !key.contains(|c: char| c.is_whitespace() || "\"'$".contains(c));
-    if is_valid { Ok(key) } else { Err("invalid variable. Write `KEY=VALUE`".into()) }
+    if is_valid { Ok(key) } else { Err(anyhow!("invalid variable. Write `KEY=VALUE`")) }
 }
 
 fn closing_quote(text: &str, quote: char) -> Option<usize> {

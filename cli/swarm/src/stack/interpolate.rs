@@ -4,8 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::{Context, anyhow, bail};
+
 use super::node::{YamlNode, YamlValue};
-use super::problem::{Problems, StackValueError};
+use super::problem::Problems;
 
 pub type Variables = BTreeMap<String, String>;
 
@@ -32,7 +34,7 @@ impl<'a> Interpolation<'a> {
         match &mut node.value {
             YamlValue::Text(text) if text.contains('$') => match self.text(text) {
                 Ok(replaced) => *text = replaced,
-                Err(error) => problems.error(node.at, error),
+                Err(error) => problems.error(node.at, format!("{error:#}")),
             },
             YamlValue::List(items) => items.iter_mut().for_each(|item| self.node(item, problems)),
             YamlValue::Map(map) => map.values_mut().for_each(|value| self.node(value, problems)),
@@ -45,18 +47,18 @@ impl<'a> Interpolation<'a> {
         }
     }
 
-    pub fn text(&mut self, text: &str) -> Result<String, StackValueError> {
+    pub fn text(&mut self, text: &str) -> anyhow::Result<String> {
         let replaced = self.expand(text, 0)?;
         self.replaced_bytes = self.replaced_bytes.saturating_add(replaced.len());
         if self.replaced_bytes > REPLACED_BYTES_MAX {
-            return Err("the variables expand to too much text".into());
+            bail!("the variables expand to too much text");
         }
         Ok(replaced)
     }
 
-    fn expand(&mut self, text: &str, depth: usize) -> Result<String, StackValueError> {
+    fn expand(&mut self, text: &str, depth: usize) -> anyhow::Result<String> {
         if depth > DEPTH_MAX {
-            return Err(format!("variables are nested deeper than {DEPTH_MAX} levels").into());
+            bail!("variables are nested deeper than {DEPTH_MAX} levels");
         }
         let mut replaced = String::with_capacity(text.len());
         let mut rest = text;
@@ -68,7 +70,7 @@ impl<'a> Interpolation<'a> {
                 rest = after;
             } else if let Some(after) = rest.strip_prefix('{') {
                 let end =
-                    closing_brace(after).ok_or("`${` has no closing `}`. Write `$$` for a literal `$`")?;
+                    closing_brace(after).context("`${` has no closing `}`. Write `$$` for a literal `$`")?;
                 let value = self.braced(&after[..end], depth)?;
                 replaced.push_str(&value);
                 rest = &after[end + 1..];
@@ -82,7 +84,7 @@ impl<'a> Interpolation<'a> {
                 rest = after;
             }
             if replaced.len() > REPLACED_BYTES_MAX {
-                return Err("the variables expand to too much text".into());
+                bail!("the variables expand to too much text");
             }
         }
         replaced.push_str(rest);
@@ -90,10 +92,10 @@ impl<'a> Interpolation<'a> {
     }
 
     /// Returns the value for the text between `${` and `}`, such as `NAME:-default`.
-    fn braced(&mut self, text: &str, depth: usize) -> Result<String, StackValueError> {
+    fn braced(&mut self, text: &str, depth: usize) -> anyhow::Result<String> {
         let (name, operation) = split_name(text);
         if name.is_empty() {
-            return Err(format!("invalid variable `${{{text}}}`. Write `$$` for a literal `$`").into());
+            bail!("invalid variable `${{{text}}}`. Write `$$` for a literal `$`");
         }
         let variables = self.variables;
         let value = variables.get(name);
@@ -110,12 +112,9 @@ impl<'a> Interpolation<'a> {
             (Some('?'), None) => {
                 let reason = self.expand(characters.as_str(), depth + 1)?;
                 let reason = if reason.is_empty() { "not set" } else { &reason };
-                Err(format!("the variable `{name}` is required: {reason}").into())
+                Err(anyhow!("the variable `{name}` is required: {reason}"))
             }
-            _ => {
-                Err(format!("invalid variable `${{{text}}}`. Write `${{{name}:-default}}` for a default")
-                    .into())
-            }
+            _ => Err(anyhow!("invalid variable `${{{text}}}`. Write `${{{name}:-default}}` for a default")),
         }
     }
 

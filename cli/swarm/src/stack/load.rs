@@ -110,7 +110,7 @@ impl<'a> Loader<'a> {
             match self.read(path, NOWHERE)? {
                 Some((file, text)) => {
                     if let Err((line, error)) = env_file::parse(&text, environment, &mut variables) {
-                        self.problems.environment_error(file, line, error);
+                        self.problems.environment_error(file, line, format!("{error:#}"));
                         return None;
                     }
                 }
@@ -411,7 +411,7 @@ impl<'a> Loader<'a> {
             }
             Some(Some((file, text))) => {
                 if let Err((line, error)) = env_file::parse(&text, variables, values) {
-                    self.problems.environment_error(file, line, error);
+                    self.problems.environment_error(file, line, format!("{error:#}"));
                 }
             }
             Some(None) if entry.text_of("required") == Some("false") => {}
@@ -451,7 +451,7 @@ impl<'a> Loader<'a> {
                 Some(Some((self.problems.add_file(name, text.clone()), text)))
             }
             Err(error) => {
-                self.problems.error(at, format!("cannot read {}: {error}", path.display()));
+                self.problems.error(at, format!("cannot read {}: {error:#}", path.display()));
                 None
             }
         }

@@ -43,7 +43,6 @@ pub use deployed::DeployedStack;
 pub use external::ExternalObjects;
 pub use interpolate::Variables;
 pub use print::to_yaml;
-pub use problem::StackValueError;
 pub use project::{LocalContent, PathVolume, Project, ProjectPath};
 pub use sharing::ChosenPath;
 
@@ -68,7 +67,7 @@ pub struct StackRequest<'a> {
     /// Treats warnings as errors.
     pub strict: bool,
     /// Returns the content of a file, or `None` if it does not exist. The path `-` is standard input.
-    pub read: &'a dyn Fn(&Path) -> Result<Option<String>, StackValueError>,
+    pub read: &'a dyn Fn(&Path) -> anyhow::Result<Option<String>>,
 }
 
 /// A stack whose variables, files and profiles have been resolved.

@@ -323,7 +323,7 @@ fn items(key: &str, node: &mut YamlNode, rule: &keys::ItemRule, problems: &mut P
     for mut item in items.into_iter().flat_map(short_form::published_range) {
         match item.as_text().map(|text| (rule.expand)(item.at, text, problems)) {
             Some(Ok(items)) => expanded.extend(items),
-            Some(Err(error)) => problems.error(item.at, error),
+            Some(Err(error)) => problems.error(item.at, format!("{error:#}")),
             None => {
                 value(key, &mut item, Shape::Section(rule.keys), problems);
                 expanded.push(item);

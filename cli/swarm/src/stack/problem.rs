@@ -8,11 +8,6 @@ use super::node::SourcePosition;
 /// Maximum length of a source line that is shown below a problem, in characters. Longer lines are not shown.
 const LINE_CHARACTERS_MAX: usize = 160;
 
-model::message_error! {
-    /// Why a value in a Compose file or an environment file is invalid. The caller adds the position.
-    pub struct StackValueError;
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     Error,

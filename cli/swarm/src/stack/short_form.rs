@@ -1,12 +1,14 @@
 //! Short forms of ports, mounts, secrets and environment files, such as `8080:80/udp`. The loader converts them into
 //! mappings, so that later steps only read one form.
 
+use anyhow::{anyhow, bail};
+
 use super::node::{SourcePosition, YamlNode, YamlValue};
-use super::problem::{Problems, StackValueError};
+use super::problem::Problems;
 
 /// Function that converts a short form into mappings. The error is a message for the user. Warnings are
 /// added to the problems.
-pub type Expand = fn(SourcePosition, &str, &mut Problems) -> Result<Vec<YamlNode>, StackValueError>;
+pub type Expand = fn(SourcePosition, &str, &mut Problems) -> anyhow::Result<Vec<YamlNode>>;
 
 /// Maximum number of ports in a range.
 const PORT_RANGE_MAX: u32 = 1_000;
@@ -14,7 +16,7 @@ const PORT_RANGE_MAX: u32 = 1_000;
 /// Parses `[[HOST_IP:]PUBLISHED:]TARGET[/PROTOCOL]` and returns a mapping for each port. `8000-8001:80-81` publishes
 /// each target port on the published port at the same position. `8000-8001:80` publishes the target port 80 on both
 /// published ports.
-pub fn port(at: SourcePosition, text: &str, _: &mut Problems) -> Result<Vec<YamlNode>, StackValueError> {
+pub fn port(at: SourcePosition, text: &str, _: &mut Problems) -> anyhow::Result<Vec<YamlNode>> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (before, target) = ports.rsplit_once(':').unwrap_or(("", ports));
     let (host_ip, published) = before.rsplit_once(':').unwrap_or(("", before));
@@ -23,7 +25,7 @@ pub fn port(at: SourcePosition, text: &str, _: &mut Problems) -> Result<Vec<Yaml
     let published = if published.is_empty() { None } else { Some(port_range(published)?) };
     let is_single = first == last;
     if published.is_some_and(|(from, to)| !is_single && to - from != last - first) {
-        return Err(format!("the ranges of `{text}` must have the same length").into());
+        bail!("the ranges of `{text}` must have the same length");
     }
     let number = |port: u32| YamlNode::new(at, YamlValue::Number(port.to_string()));
     let (from, to) = published.unwrap_or((first, last));
@@ -63,25 +65,21 @@ pub fn published_range(port: YamlNode) -> Vec<YamlNode> {
     (first..=last).map(with_number).collect()
 }
 
-fn port_range(text: &str) -> Result<(u32, u32), StackValueError> {
+fn port_range(text: &str) -> anyhow::Result<(u32, u32)> {
     let port = |text: &str| text.parse::<u16>().ok().map(u32::from);
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (port(first), port(last)) {
         (Some(first), Some(last)) if first <= last && last - first < PORT_RANGE_MAX => Ok((first, last)),
         (Some(first), Some(last)) if first <= last => {
-            Err(format!("the range `{text}` has more than {PORT_RANGE_MAX} ports").into())
+            Err(anyhow!("the range `{text}` has more than {PORT_RANGE_MAX} ports"))
         }
-        _ => Err(format!("invalid port `{text}`. Write `PUBLISHED:TARGET`, for example `8080:80`").into()),
+        _ => Err(anyhow!("invalid port `{text}`. Write `PUBLISHED:TARGET`, for example `8080:80`")),
     }
 }
 
 /// Parses `[SOURCE:]TARGET[:OPTIONS]`. If the source is a path, the result is a bind mount. Otherwise, the source is
 /// the name of a volume.
-pub fn mount(
-    at: SourcePosition,
-    text: &str,
-    problems: &mut Problems,
-) -> Result<Vec<YamlNode>, StackValueError> {
+pub fn mount(at: SourcePosition, text: &str, problems: &mut Problems) -> anyhow::Result<Vec<YamlNode>> {
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts[..] {
         [target] => ("", target, ""),
@@ -89,11 +87,11 @@ pub fn mount(
         [target, options] => ("", target, options),
         [source, target, options] => (source, target, options),
         _ => {
-            return Err(format!("invalid mount `{text}`. Write `SOURCE:TARGET` or `SOURCE:TARGET:ro`").into());
+            bail!("invalid mount `{text}`. Write `SOURCE:TARGET` or `SOURCE:TARGET:ro`");
         }
     };
     if !target.starts_with('/') {
-        return Err(format!("the target of the mount `{text}` must be an absolute path").into());
+        bail!("the target of the mount `{text}` must be an absolute path");
     }
     let is_bind = source.starts_with(['/', '.', '~']);
     let mut mount = YamlNode::map(
@@ -122,7 +120,7 @@ pub fn mount(
             "rw" | "cached" | "delegated" | "consistent" => continue,
             // In `/srv:data`, the second part is more likely a relative target than an option.
             _ if parts.len() == 2 => {
-                return Err(format!("the target of the mount `{text}` must be an absolute path").into());
+                bail!("the target of the mount `{text}` must be an absolute path");
             }
             _ => {
                 let instead = "Use `ro` or `rw`, and separate options with commas, as in `ro,z`";
@@ -139,10 +137,10 @@ pub fn mount(
 }
 
 /// Expands the short form of a secret or config, which consists only of its name.
-pub fn grant(at: SourcePosition, text: &str, _: &mut Problems) -> Result<Vec<YamlNode>, StackValueError> {
+pub fn grant(at: SourcePosition, text: &str, _: &mut Problems) -> anyhow::Result<Vec<YamlNode>> {
     Ok(vec![YamlNode::map(at, [("source", YamlNode::text(at, text))])])
 }
 
-pub fn env_file(at: SourcePosition, text: &str, _: &mut Problems) -> Result<Vec<YamlNode>, StackValueError> {
+pub fn env_file(at: SourcePosition, text: &str, _: &mut Problems) -> anyhow::Result<Vec<YamlNode>> {
     Ok(vec![YamlNode::map(at, [("path", YamlNode::text(at, text))])])
 }

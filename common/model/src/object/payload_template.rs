@@ -4,6 +4,7 @@
 //! A template can only refer to secrets, configs and environment variables of its own task. The data of another secret
 //! or config is inserted as it is, even if it is a template itself. Error messages never contain parts of a secret.
 
+use anyhow::anyhow;
 use zeroize::Zeroizing;
 
 use super::PayloadKind;
@@ -12,11 +13,6 @@ use super::template::{ExpandError, PayloadLookup, TemplateScope, TemplateValues,
 
 /// Maximum size of a templated secret or config after its template has been expanded.
 const PAYLOAD_FILLED_BYTES_MAX: usize = 2 << 20;
-
-crate::message_error! {
-    /// Why the template of a secret or config cannot be expanded.
-    pub struct PayloadTemplateError;
-}
 
 /// Values that the template of a secret or config can refer to.
 pub struct PayloadTemplateValues<'a> {
@@ -34,16 +30,17 @@ pub fn expand_payload(
     kind: PayloadKind,
     template: &SensitiveBytes,
     known: &PayloadTemplateValues<'_>,
-) -> Result<SensitiveBytes, PayloadTemplateError> {
-    let text = std::str::from_utf8(template.reveal()).map_err(|_| "the template is not UTF-8 text")?;
+) -> anyhow::Result<SensitiveBytes> {
+    let text =
+        std::str::from_utf8(template.reveal()).map_err(|_| anyhow!("the template is not UTF-8 text"))?;
     let lookup = |function: &str, name: &str| known.look_up(function, name);
     let lookup: &PayloadLookup<'_> = &lookup;
     // The buffer is allocated with its full capacity. If it had to grow, a copy of the secret would stay in memory.
     let mut filled = Zeroizing::new(String::with_capacity(PAYLOAD_FILLED_BYTES_MAX));
     let scope = TemplateScope::new(&known.values, Some(lookup), PAYLOAD_FILLED_BYTES_MAX);
     expand(text, &scope, PAYLOAD_FILLED_BYTES_MAX, &mut filled).map_err(|reason| match kind {
-        PayloadKind::Secret => reason.without_content.to_string(),
-        PayloadKind::Config => reason.with_content,
+        PayloadKind::Secret => anyhow!(reason.without_content.to_string()),
+        PayloadKind::Config => anyhow!(reason.with_content),
     })?;
     Ok(SensitiveBytes::new(filled.as_bytes().to_vec()))
 }
@@ -105,7 +102,7 @@ mod tests {
             (PayloadKind::Secret, "raw", &raw),
         ];
         let known = PayloadTemplateValues { values, env: &["A=1".into(), "A=2".into()], files: &files };
-        let filled = expand_payload(kind, &bytes(template), &known)?;
+        let filled = expand_payload(kind, &bytes(template), &known).map_err(|error| format!("{error:#}"))?;
         Ok(String::from_utf8(filled.reveal().to_vec()).unwrap())
     }
 

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::{anyhow, bail};
 use serde::{Deserialize, Serialize};
 
 use super::project_blobs::{ProjectBlobs, sha256};
@@ -19,11 +20,6 @@ pub const ARCHIVE_BYTES_MAX: usize = 1_000_000;
 pub const ARCHIVE_ENTRIES_MAX: usize = 5_000;
 /// Maximum length of a path in an archive, and of the target of a link.
 const PATH_BYTES_MAX: usize = 1024;
-
-crate::message_error! {
-    /// Why an archive of project files is rejected.
-    pub struct InvalidProjectArchive;
-}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProjectArchive {
@@ -84,18 +80,19 @@ impl ProjectContent {
 
 impl ProjectArchive {
     /// Decodes and checks an archive. The error is the reason why the archive is invalid.
-    pub fn decode(bytes: &[u8]) -> Result<Self, InvalidProjectArchive> {
-        let archive: Self = codec::decode(bytes).map_err(|_| "it is not an archive of project files")?;
+    pub fn decode(bytes: &[u8]) -> anyhow::Result<Self> {
+        let archive: Self =
+            codec::decode(bytes).map_err(|_| anyhow!("it is not an archive of project files"))?;
         archive.check().map(|()| archive)
     }
 
-    pub fn check(&self) -> Result<(), InvalidProjectArchive> {
+    pub fn check(&self) -> anyhow::Result<()> {
         if self.entries.len() > ARCHIVE_ENTRIES_MAX {
-            return Err(format!("it has more than {ARCHIVE_ENTRIES_MAX} files").into());
+            bail!("it has more than {ARCHIVE_ENTRIES_MAX} files");
         }
         // The engine would follow a link at the top, and mount its target on the node.
         if self.entries.get("").is_none_or(|top| matches!(top.content, ProjectContent::Link(_))) {
-            return Err("it is neither a file nor a folder".into());
+            bail!("it is neither a file nor a folder");
         }
         let is_text = |text: &str| !text.is_empty() && text.len() <= PATH_BYTES_MAX && !text.contains('\0');
         for (path, entry) in self.entries.iter().skip(1) {
@@ -105,9 +102,7 @@ impl ProjectArchive {
                 && self.entries.get(parent).is_some_and(|parent| parent.content == ProjectContent::Folder)
                 && !matches!(&entry.content, ProjectContent::Link(target) if !is_text(target));
             if !is_valid {
-                return Err(
-                    format!("the path {:?} is invalid", path.chars().take(100).collect::<String>()).into()
-                );
+                bail!("the path {:?} is invalid", path.chars().take(100).collect::<String>());
             }
         }
         self.check_blobs()

@@ -10,11 +10,12 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::anyhow;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::project_archive::{InvalidProjectArchive, ProjectArchive, ProjectContent};
+use super::project_archive::{ProjectArchive, ProjectContent};
 use super::sensitive::SensitiveBytes;
 use super::{Payload, PayloadKind};
 use crate::identity::key::derive;
@@ -77,7 +78,7 @@ impl ProjectArchive {
     }
 
     /// Checks that the number of blobs matches the size of the files.
-    pub(super) fn check_blobs(&self) -> Result<(), InvalidProjectArchive> {
+    pub(super) fn check_blobs(&self) -> anyhow::Result<()> {
         let sizes = self.entries.values().map(|entry| match entry.content {
             ProjectContent::StoredFile { bytes, .. } => bytes,
             ProjectContent::Folder | ProjectContent::File(_) | ProjectContent::Link(_) => 0,
@@ -86,7 +87,7 @@ impl ProjectArchive {
         let blobs = self.blobs.as_ref().map_or(0, |blobs| blobs.digests.len());
         let is_valid =
             bytes <= CONTENT_BYTES_MAX as u64 && bytes.div_ceil(BLOB_CONTENT_BYTES as u64) == blobs as u64;
-        if is_valid { Ok(()) } else { Err("the sizes of its large files are invalid".into()) }
+        if is_valid { Ok(()) } else { Err(anyhow!("the sizes of its large files are invalid")) }
     }
 }
 
@@ -158,7 +159,10 @@ mod tests {
             let mut archive = folder(&files);
             let blobs = archive.move_content_to_blobs();
             let encoded = codec::encode(&archive);
-            assert_eq!((blobs.len(), ProjectArchive::decode(&encoded).as_ref()), (count, Ok(&archive)));
+            assert_eq!(
+                (blobs.len(), ProjectArchive::decode(&encoded).ok().as_ref()),
+                (count, Some(&archive))
+            );
             assert_eq!(referenced_blobs(&encoded), Vec::from_iter(blobs.iter().map(|blob| sha256(blob))));
             assert_eq!(folder(&files).differences(&archive), [""; 0]);
             let Some(stored) = &archive.blobs else { continue };

@@ -6,6 +6,8 @@
 
 use std::net::IpAddr;
 
+use anyhow::anyhow;
+
 use super::Labels;
 use super::table::{Label, LabelReader, LabelledObject, set_list};
 use crate::object::cidr::to_number;
@@ -24,11 +26,6 @@ pub(super) const LABELS: &[Label] = &[Label {
     read: LabelReader::Whole(|policy, text| set_list(&mut policy.fixed_addresses, parse_addresses(text))),
 }];
 
-crate::message_error! {
-    /// Why a task cannot have a fixed address.
-    pub struct InvalidFixedAddress;
-}
-
 fn parse_addresses(text: &str) -> Option<Vec<IpAddr>> {
     text.split(',').map(|address| address.trim().parse().ok().map(IpAddr::V4)).collect()
 }
@@ -45,7 +42,7 @@ pub fn remove_fixed_addresses(labels: &mut Labels) {
 
 /// Checks that a service can have `address`, which `subnet` contains. As in Docker, the address can be outside of the
 /// range for automatic addresses. The error is a message for users.
-pub fn check_fixed_address(subnet: &Subnet, address: IpAddr) -> Result<(), InvalidFixedAddress> {
+pub fn check_fixed_address(subnet: &Subnet, address: IpAddr) -> anyhow::Result<()> {
     let purpose = match to_number(address) {
         number if number == subnet.subnet.first() => "the first address",
         number if number == subnet.subnet.last() => "the broadcast address",
@@ -53,9 +50,8 @@ pub fn check_fixed_address(subnet: &Subnet, address: IpAddr) -> Result<(), Inval
         _ if subnet.reserved.values().any(|reserved| *reserved == address) => "an auxiliary address",
         _ => return Ok(()),
     };
-    Err(format!(
+    Err(anyhow!(
         "the fixed address {address} is {purpose} of the subnet {}. Choose another address",
         subnet.subnet
-    )
-    .into())
+    ))
 }

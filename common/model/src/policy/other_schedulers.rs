@@ -15,9 +15,17 @@ use crate::object::{ServiceMode, ServiceSpec};
 const CRONJOB_PREFIX: &str = "swarm.cronjob.";
 const OFELIA_PREFIX: &str = "ofelia.job-";
 
-crate::message_error! {
-    /// Why the labels of another scheduler cannot be converted to a job.
-    pub struct SchedulerLabelError;
+/// Why the labels of another scheduler cannot be converted to a job.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SchedulerLabelError {
+    #[error("the label swarm.cronjob.schedule is missing")]
+    NoCronjobSchedule,
+    #[error("the job has no schedule")]
+    NoOfeliaSchedule,
+    #[error("a scheduled job can have at most {RUN_TASKS_MAX} tasks")]
+    TooManyTasks,
+    #[error("unsupported labels or values: {}", .0.join(", "))]
+    Unsupported(Vec<String>),
 }
 
 /// Which labels of other schedulers the cluster uses. By default it uses none, because jobs would run twice while the
@@ -82,7 +90,7 @@ fn cronjob_policy(spec: &ServiceSpec, labels: &ToolLabels<'_>) -> Result<JobPoli
         "query-registry" => flag(value) == Some(false),
         _ => false,
     })?;
-    let schedule = labels.get("schedule").ok_or("the label swarm.cronjob.schedule is missing")?;
+    let schedule = labels.get("schedule").ok_or(SchedulerLabelError::NoCronjobSchedule)?;
     let skips = labels.get("skip-running").and_then(|value| flag(value)) == Some(true);
     let overlap = if skips { OverlapPolicy::Forbid } else { OverlapPolicy::Replace };
     policy(spec, schedule, overlap, labels.get("replicas").and_then(|value| count(value)).unwrap_or(1))
@@ -104,7 +112,7 @@ fn ofelia_policy(spec: &ServiceSpec, labels: &ToolLabels<'_>) -> Result<JobPolic
     let label = |name: &str| labels.get(&*format!("{prefix}{name}")).copied();
     let skips = label("no-overlap").and_then(flag) == Some(true);
     let overlap = if skips { OverlapPolicy::Forbid } else { OverlapPolicy::Allow };
-    policy(spec, label("schedule").ok_or("the job has no schedule")?, overlap, 1)
+    policy(spec, label("schedule").ok_or(SchedulerLabelError::NoOfeliaSchedule)?, overlap, 1)
 }
 
 /// Returns `true` for the name of the service, its key in the Compose file, and the name that Compose gives its container.
@@ -125,7 +133,7 @@ fn policy(
             ServiceMode::ReplicatedJob { concurrent_max: tasks, completions: tasks }
         }
         ServiceMode::ReplicatedJob { completions, .. } if completions > RUN_TASKS_MAX => {
-            return Err(format!("a scheduled job can have at most {RUN_TASKS_MAX} tasks").into());
+            return Err(SchedulerLabelError::TooManyTasks);
         }
         ServiceMode::ReplicatedJob { .. } => spec.mode,
         ServiceMode::Global | ServiceMode::GlobalJob => ServiceMode::GlobalJob,
@@ -143,11 +151,7 @@ fn check(
 ) -> Result<(), SchedulerLabelError> {
     let wrong = labels.iter().filter(|(name, value)| !is_supported(name, value));
     let names: Vec<String> = wrong.map(|(name, _)| format!("{prefix}{name}")).collect();
-    if names.is_empty() {
-        Ok(())
-    } else {
-        Err(format!("unsupported labels or values: {}", names.join(", ")).into())
-    }
+    if names.is_empty() { Ok(()) } else { Err(SchedulerLabelError::Unsupported(names)) }
 }
 
 fn with_prefix<'a>(labels: &'a BTreeMap<String, String>, prefix: &str) -> ToolLabels<'a> {

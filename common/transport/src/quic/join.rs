@@ -52,7 +52,8 @@ pub enum JoinError {
 /// Fetches the root certificate of the cluster from the manager at `addr`. Returns an error unless its digest is
 /// `expected`, the digest in the join token.
 pub async fn fetch_root(addr: SocketAddr, expected: [u8; 32]) -> Result<String, JoinError> {
-    let config = tls::join_client(None).map_err(|reason| JoinError::Setup { reason: reason.into() })?;
+    let config =
+        tls::join_client(None).map_err(|reason| JoinError::Setup { reason: format!("{reason:#}") })?;
     match send_request(addr, config, &NodeJoinRequest::RootCertificate, JOIN_CONNECT_TIME_MAX).await? {
         NodeJoinResponse::RootCertificate { pem } if root_digest(&pem) == expected => Ok(pem),
         NodeJoinResponse::RootCertificate { .. } => {
@@ -75,7 +76,7 @@ pub async fn request_certificate(
     let setup = |reason: String| JoinError::Setup { reason };
     let roots = certificates_from_pem(root_pem).map_err(|error| setup(error.to_string()))?;
     let config = tls::join_client(Some(crate::crypto::root_store(&roots)))
-        .map_err(|error| setup(error.to_string()))?;
+        .map_err(|error| setup(format!("{error:#}")))?;
     match send_request(addr, config, &NodeJoinRequest::Certificate(request), JOIN_ANSWER_TIME_MAX).await? {
         NodeJoinResponse::RootCertificate { .. } => Err(JoinError::Unexpected { addr }),
         answer => Ok(answer),

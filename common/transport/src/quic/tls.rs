@@ -6,6 +6,7 @@
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use model::identity::certificate::{MANAGER_UNIT, role_unit, tls_time};
 use model::identity::{NodeCertificate, NodeIdentity};
 use model::limits::{JOIN_STREAMS_MAX, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX};
@@ -58,11 +59,6 @@ const JOIN_CLIENT_IDLE: Duration = Duration::from_secs(30);
 /// Round-trip time that is assumed until it has been measured. If the first packet is lost, it is sent again after
 /// three times this value.
 const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(50);
-
-model::message_error! {
-    /// Why the TLS settings of QUIC cannot be created.
-    pub struct QuicSettingsError;
-}
 
 /// Why TLS could not be configured with the certificate of a node.
 #[derive(Debug, thiserror::Error)]
@@ -130,9 +126,9 @@ impl TlsConfigs {
         idle: Duration,
         key_lookup: &SharedKeyLookup,
     ) -> Result<Self, TlsError> {
-        let failed = |error: QuicSettingsError| TlsError { node: identity.node, reason: error.into() };
+        let failed = |error: anyhow::Error| TlsError { node: identity.node, reason: format!("{error:#}") };
         let strict = ClientChainVerifier::or_anonymous(root_store(identity.roots()))
-            .map_err(|error| failed(error.to_string().into()))?;
+            .map_err(|error| failed(error.into()))?;
         let client = |protocol| {
             member_client(identity, protocol, clock.clone(), idle, key_lookup.clone()).map_err(failed)
         };
@@ -207,14 +203,13 @@ pub(super) fn lift_limits(connection: &quinn::Connection) {
 /// Returns the configuration with which a new node connects to a manager. The manager's certificate must have been
 /// issued by one of the `roots`. `None` accepts every certificate, which is only safe for fetching the root
 /// certificate, because the new node then compares the root certificate with the digest in its join token.
-pub(super) fn join_client(roots: Option<RootCertStore>) -> Result<quinn::ClientConfig, QuicSettingsError> {
+pub(super) fn join_client(roots: Option<RootCertStore>) -> anyhow::Result<quinn::ClientConfig> {
     let verifier: Arc<dyn ServerCertVerifier> = match roots {
-        Some(roots) => Arc::new(ServerChainVerifier::trusting(roots).map_err(|error| error.to_string())?),
+        Some(roots) => Arc::new(ServerChainVerifier::trusting(roots)?),
         None => Arc::new(AnyCertificate),
     };
     let mut tls = rustls::ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(|error| error.to_string())?
+        .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
@@ -232,18 +227,16 @@ fn server(
     idle: Duration,
     strict: ClientChainVerifier,
     key_lookup: SharedKeyLookup,
-) -> Result<quinn::ServerConfig, QuicSettingsError> {
+) -> anyhow::Result<quinn::ServerConfig> {
     let verifier = Arc::new(MemberVerifier { strict, key_lookup });
     let mut tls = rustls::ServerConfig::builder_with_details(provider(), Arc::new(ClockTime(clock)))
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(|error| error.to_string())?
+        .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
-        .with_single_cert(identity.chain().to_vec(), identity.key().to_tls())
-        .map_err(|error| error.to_string())?;
+        .with_single_cert(identity.chain().to_vec(), identity.key().to_tls())?;
     tls.alpn_protocols = vec![CONTROL.to_vec(), BULK.to_vec(), JOIN.to_vec(), PROOF.to_vec()];
     tls.send_tls13_tickets = 0;
     tls.session_storage = Arc::new(NoServerSessionStorage {});
-    let crypto = QuicServerConfig::try_from(tls).map_err(|error| error.to_string())?;
+    let crypto = QuicServerConfig::try_from(tls)?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
     // The client is unknown until the handshake is complete, so every connection starts with the limits of a client
     // without a certificate.
@@ -265,20 +258,17 @@ fn member_client(
     clock: Arc<dyn Clock>,
     idle: Duration,
     key_lookup: SharedKeyLookup,
-) -> Result<quinn::ClientConfig, QuicSettingsError> {
-    let chain =
-        ServerChainVerifier::trusting(root_store(identity.roots())).map_err(|error| error.to_string())?;
+) -> anyhow::Result<quinn::ClientConfig> {
+    let chain = ServerChainVerifier::trusting(root_store(identity.roots()))?;
     let mut tls = rustls::ClientConfig::builder_with_details(provider(), Arc::new(ClockTime(clock)))
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(|error| error.to_string())?
+        .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(NodeVerifier {
             chain,
             cluster: identity.cluster,
             key_lookup,
         }))
-        .with_client_auth_cert(identity.chain().to_vec(), identity.key().to_tls())
-        .map_err(|error| error.to_string())?;
+        .with_client_auth_cert(identity.chain().to_vec(), identity.key().to_tls())?;
     client(&mut tls, protocol, idle)
 }
 
@@ -286,10 +276,10 @@ fn client(
     tls: &mut rustls::ClientConfig,
     protocol: &[u8],
     idle: Duration,
-) -> Result<quinn::ClientConfig, QuicSettingsError> {
+) -> anyhow::Result<quinn::ClientConfig> {
     tls.alpn_protocols = vec![protocol.to_vec()];
     tls.resumption = Resumption::disabled();
-    let crypto = QuicClientConfig::try_from(tls.clone()).map_err(|error| error.to_string())?;
+    let crypto = QuicClientConfig::try_from(tls.clone())?;
     let mut config = quinn::ClientConfig::new(Arc::new(crypto));
     let mut limits = limits(idle)?;
     limits.max_concurrent_bidi_streams(STREAMS_PER_CONNECTION_MAX.into());
@@ -299,9 +289,9 @@ fn client(
     Ok(config)
 }
 
-fn limits(idle: Duration) -> Result<TransportConfig, QuicSettingsError> {
+fn limits(idle: Duration) -> anyhow::Result<TransportConfig> {
     let mut config = TransportConfig::default();
-    let idle = IdleTimeout::try_from(idle).map_err(|_| format!("invalid idle timeout: {idle:?}"))?;
+    let idle = IdleTimeout::try_from(idle).map_err(|_| anyhow!("invalid idle timeout: {idle:?}"))?;
     config.max_idle_timeout(Some(idle));
     config.initial_rtt(INITIAL_ROUND_TRIP);
     config.stream_receive_window(STREAM_WINDOW_BYTES.into());

@@ -28,7 +28,7 @@ pub(crate) async fn upload(context: &ApiContext, mut call: ApiCall) -> ApiResult
     }
     let digest = context.control()?.store_blob(blob.into()).await.map_err(|reasons| {
         ApiError::unavailable(format!(
-            "cannot store large project files on a majority of the managers: {reasons}. Check the managers with \
+            "cannot store large project files on a majority of the managers: {reasons:#}. Check the managers with \
              `swarm doctor`, and deploy again"
         ))
     })?;

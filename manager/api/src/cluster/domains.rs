@@ -2,6 +2,7 @@
 //!
 //! Only admins may change the settings, because the DNS program runs on the managers with the rights of the daemon.
 
+use anyhow::{Context, bail};
 use control::domains;
 use hyper::Uri;
 use model::engine_api::http::{AcmeRequest, HttpSettingsRequest};
@@ -23,11 +24,6 @@ use crate::http::response::{self, ApiResult};
 /// Maximum size of the settings of the ACME account. Larger ones are rejected.
 const ACCOUNT_BYTES_MAX: usize = 32 << 10;
 
-model::message_error! {
-    /// Why new settings are rejected.
-    struct InvalidHttpSettings;
-}
-
 pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(context, call.query()).await?;
     let status = domains::status(&view.tables, context.control()?.now());
@@ -41,7 +37,7 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let now = control.now();
     change(&*control, &call.caller, |tables| {
         let mut next = Cluster::clone(tables.cluster().ok_or_else(no_cluster)?);
-        apply(&mut next.http, &request).map_err(ApiError::invalid)?;
+        apply(&mut next.http, &request).map_err(|error| ApiError::invalid(format!("{error:#}")))?;
         if let (Some(account), Some(key)) = (&mut next.http.settings.acme, &bound_key) {
             account.key_pem = key.clone();
         }
@@ -68,7 +64,7 @@ async fn bind_external_account(
     let hmac_key = acme.eab_hmac_key.as_ref().ok_or_else(|| ApiError::invalid("the HMAC key is missing"))?;
     // An invalid request must not use up credentials that only work once.
     let mut state = control.read().await?.cluster().ok_or_else(no_cluster)?.http.clone();
-    apply(&mut state, request).map_err(ApiError::invalid)?;
+    apply(&mut state, request).map_err(|error| ApiError::invalid(format!("{error:#}")))?;
     let Some(account) = &state.settings.acme else { return Ok(None) };
     control.bind_acme_account(account, &acme.eab_key_id, hmac_key).await.map(Some)
 }
@@ -80,12 +76,12 @@ fn retry_now(stored: &ManagedCertificate) -> ProposedChange {
     ProposedChange::ManagedCertificate(ObjectWrite::update(next))
 }
 
-fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> Result<(), InvalidHttpSettings> {
+fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> anyhow::Result<()> {
     let settings = &mut state.settings;
     settings.http_port = request.http_port.unwrap_or(settings.http_port);
     settings.https_port = request.https_port.unwrap_or(settings.https_port);
     if settings.http_port == settings.https_port || settings.http_port.min(settings.https_port) == 0 {
-        return Err("the ports for HTTP and HTTPS must differ, and must not be 0".into());
+        bail!("the ports for HTTP and HTTPS must differ, and must not be 0");
     }
     settings.traefik_labels = request.traefik_labels.unwrap_or(settings.traefik_labels);
     match request.trusted_proxies.as_deref() {
@@ -93,7 +89,7 @@ fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> Result<(), Inv
         Some("") => settings.trusted_proxies.clear(),
         Some(ranges) => {
             settings.trusted_proxies = parse_ranges(ranges)
-                .ok_or("invalid trusted proxies: use addresses and ranges, such as 10.0.0.0/8,192.0.2.7")?;
+                .context("invalid trusted proxies: use addresses and ranges, such as 10.0.0.0/8,192.0.2.7")?;
         }
     }
     if let Some(acme) = &request.acme {
@@ -105,10 +101,10 @@ fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> Result<(), Inv
     Ok(())
 }
 
-fn account(request: &AcmeRequest, before: Option<&AcmeAccount>) -> Result<AcmeAccount, InvalidHttpSettings> {
+fn account(request: &AcmeRequest, before: Option<&AcmeAccount>) -> anyhow::Result<AcmeAccount> {
     let AcmeRequest { directory, email, roots, challenge, dns_program, .. } = request.clone();
     let challenge = (!challenge.is_empty()).then(|| challenge.parse::<ChallengeKind>());
-    let challenge = challenge.transpose().map_err(|error| error.to_string())?;
+    let challenge = challenge.transpose()?;
     let is_https = directory.parse::<Uri>().is_ok_and(|url| url.scheme_str() == Some("https"));
     #[rustfmt::skip]
     let rules = [
@@ -120,11 +116,11 @@ fn account(request: &AcmeRequest, before: Option<&AcmeAccount>) -> Result<AcmeAc
         (challenge == Some(ChallengeKind::Dns) && dns_program.is_empty(), "the challenge dns-01 needs --dns-program"),
     ];
     if let Some((_, reason)) = rules.into_iter().find(|(is_wrong, _)| *is_wrong) {
-        return Err(reason.into());
+        bail!(reason);
     }
     let key_pem = match before {
         Some(account) => account.key_pem.clone(),
-        None => NodeKey::generate().map_err(|error| error.to_string())?.to_pem(),
+        None => NodeKey::generate()?.to_pem(),
     };
     Ok(AcmeAccount { directory, email, roots_pem: roots, challenge, dns_program, key_pem })
 }

@@ -170,7 +170,7 @@ async fn next_authority(
             let outside = authority::signs_for(external, &root_pem, &present.certificate_pem).collect();
             match control.test_external_cas(outside, &root_pem).await {
                 Ok(()) => Ok(Some(authority)),
-                Err(reason) => Err(ApiError::invalid(format!("{}: {reason}", RotateError::NobodySigns))),
+                Err(reason) => Err(ApiError::invalid(format!("{}: {reason:#}", RotateError::NobodySigns))),
             }
         }
         Err(error @ RotateError::Make(_)) => Err(ApiError::internal(Report(&error).to_string())),

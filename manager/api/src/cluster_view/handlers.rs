@@ -97,7 +97,7 @@ async fn info(context: &ApiContext, engines: &NodeEngines, call: ApiCall) -> Api
     let unreadable =
         |reason: String| ApiError::internal(format!("cannot read the description of this node: {reason}"));
     let body = read_response_body(own?.into_body(), CLUSTER_VIEW_DOCUMENT_BYTES_MAX).await;
-    let body = body.map_err(|error| unreadable(error.to_string()))?;
+    let body = body.map_err(|error| unreadable(format!("{error:#}")))?;
     let mut own: Map<String, Value> =
         serde_json::from_slice(&body).map_err(|error| unreadable(error.to_string()))?;
     let (documents, missing) = others.into_parts();
@@ -175,7 +175,7 @@ async fn complete_description(response: Response<HttpBody>, tables: &Tables, nod
     let (mut head, body) = response.into_parts();
     let body = read_response_body(body, ENGINE_DOCUMENT_BYTES_MAX)
         .await
-        .map_err(|error| unreadable(error.to_string()))?;
+        .map_err(|error| unreadable(format!("{error:#}")))?;
     let mut container: Value =
         serde_json::from_slice(&body).map_err(|error| unreadable(error.to_string()))?;
     if let Some(config) = container.get_mut("Config").and_then(Value::as_object_mut) {

@@ -102,7 +102,7 @@ async fn explain_missing_container(
     let body = read_response_body(body, ENGINE_DOCUMENT_BYTES_MAX).await.map_err(|reason| {
         ApiError::new(
             StatusCode::BAD_GATEWAY,
-            format!("cannot read the error of the Docker Engine: {reason}"),
+            format!("cannot read the error of the Docker Engine: {reason:#}"),
         )
     })?;
     if !ErrorBody::parse(&body).is_ok_and(|error| error.kind == ApiErrorKind::NoSuchContainer) {

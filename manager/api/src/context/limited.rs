@@ -20,7 +20,6 @@ use model::object::{AccessRole, NodeId, Version};
 use model::time::Timestamp;
 use model::wire::logs::LogRequest;
 use store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
-use transport::blob_client::BlobAccessError;
 use transport::{OpenStreamError, StreamKind, TransportStream};
 use volume_io::VolumeNodes;
 
@@ -154,7 +153,7 @@ impl ClusterControl for LimitedControl {
         self.whole.open_mesh(node)
     }
 
-    fn store_blob(&self, blob: Bytes) -> BoxFuture<'_, Result<BlobDigest, BlobAccessError>> {
+    fn store_blob(&self, blob: Bytes) -> BoxFuture<'_, anyhow::Result<BlobDigest>> {
         self.whole.store_blob(blob)
     }
 

@@ -3,18 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use model::error_chain::Report;
 use model::limits::{ENGINE_DESCRIBE_TIME_MAX, ENGINE_SILENCE_MAX};
 use model::object::node::EngineDescription;
 use serde::Deserialize;
 use system::shutdown::BackgroundTasks;
 
 use crate::engine::proxy::{EngineProxy, EngineSettings};
-
-model::message_error! {
-    /// Why the Docker Engine of this node has not responded to a query.
-    pub struct EngineQueryError;
-}
 
 /// Description of a Docker Engine for the cluster, and the folder in which the engine stores its data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,15 +38,15 @@ struct Plugins {
 }
 
 /// Checks that the Docker Engine at `socket` responds. Otherwise, returns the reason.
-pub async fn ping_engine(socket: &Path) -> Result<(), EngineQueryError> {
-    engine_at(socket).ping(ENGINE_SILENCE_MAX).await.map_err(|error| Report(&error).to_string().into())
+pub async fn ping_engine(socket: &Path) -> anyhow::Result<()> {
+    engine_at(socket).ping(ENGINE_SILENCE_MAX).await.map_err(anyhow::Error::from)
 }
 
 /// Queries the description of the Docker Engine at `socket`. Do not use this as a health check: a busy engine responds
 /// much faster to `ping_engine`.
-pub async fn describe_engine(socket: &Path) -> Result<EngineInfo, EngineQueryError> {
+pub async fn describe_engine(socket: &Path) -> anyhow::Result<EngineInfo> {
     let info = engine_at(socket).get_json_within(ENGINE_DESCRIBE_TIME_MAX, "/info").await;
-    info.map(describe).map_err(|error| Report(&error).to_string().into())
+    info.map(describe).map_err(anyhow::Error::from)
 }
 
 fn engine_at(socket: &Path) -> EngineProxy {

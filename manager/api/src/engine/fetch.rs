@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use model::engine_api::image::{ImagePushEvent, ImagePushState};
+use model::error_chain::Report;
 use model::limits::API_CHUNKS_WAITING_MAX;
 use model::object::NodeId;
 use system::shutdown::BackgroundTasks;
@@ -19,11 +20,6 @@ use crate::http::response::{self, ApiResult, BodyChunk};
 /// Path of the request with which a manager orders this node to receive an image. Managers send it on a stream of the
 /// kind `Engine`.
 pub(crate) const FETCH_PATH: [&str; 4] = ["swarm", "x", "images", "fetch"];
-
-model::message_error! {
-    /// Why this node could not fetch an image.
-    pub struct ImageFetchFailure;
-}
 
 /// An order to receive an image from another node.
 pub struct ImageFetch {
@@ -39,8 +35,7 @@ pub struct ImageFetch {
 
 /// Receives an image from another node, or returns the reason for a failure. If the engine already has the image, the
 /// function returns immediately. Dropping the future aborts the transfer.
-pub type ImageFetcher =
-    Arc<dyn Fn(ImageFetch) -> BoxFuture<'static, Result<(), ImageFetchFailure>> + Send + Sync>;
+pub type ImageFetcher = Arc<dyn Fn(ImageFetch) -> BoxFuture<'static, anyhow::Result<()>> + Send + Sync>;
 
 /// Starts the transfer, and returns a response that streams its progress. If the manager closes the stream, the transfer
 /// is aborted.
@@ -73,9 +68,11 @@ async fn fetch(fetcher: &ImageFetcher, image: String, manager: NodeId, lines: &m
     let (result, ()) = tokio::join!(fetcher(ImageFetch { image, manager, progress }), forward);
     let last = match result {
         Ok(()) => ImagePushEvent { state: ImagePushState::Complete, ..ImagePushEvent::default() },
-        Err(error) => {
-            ImagePushEvent { state: ImagePushState::Failed, error: error.into(), ..ImagePushEvent::default() }
-        }
+        Err(error) => ImagePushEvent {
+            state: ImagePushState::Failed,
+            error: Report(&*error).to_string(),
+            ..ImagePushEvent::default()
+        },
     };
     let _ = lines.send(Ok(line(&last))).await;
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use http_body_util::BodyDataStream;
 use hyper::Response;
 use hyper::body::Incoming;
@@ -18,31 +19,27 @@ use tokio::time::timeout;
 /// files can then be larger by this factor.
 const IMAGE_COMPRESSION_MAX: u64 = 20;
 
-model::message_error! {
-    /// Why an image or its content could not be found.
-    pub struct ImageLookupError;
-}
-
 /// Returns the content of an image. `export` requests the archive of the image from its engine. It is only used for the
 /// containerd image store, which does not report the digest of the image's configuration in any other way. Reading a large
 /// image takes at most `time_max`.
-pub async fn image_content<E: std::fmt::Display>(
+pub async fn image_content<E: std::error::Error + Send + Sync + 'static>(
     image: &EngineImage,
     export: impl Future<Output = Result<Response<Incoming>, E>>,
     time_max: Duration,
-) -> Result<ImageContent, ImageLookupError> {
-    let id = parse_digest(&image.id).ok_or_else(|| format!("the image has the invalid ID {:?}", image.id))?;
+) -> anyhow::Result<ImageContent> {
+    let id =
+        parse_digest(&image.id).with_context(|| format!("the image has the invalid ID {:?}", image.id))?;
     if image.descriptor.is_none()
         && !image.graph_driver.as_ref().is_some_and(|driver| is_snapshotter(&driver.name))
     {
         return Ok(ImageContent { config: id, manifest: None, unpacked_bytes: image.size });
     }
     let reading = async {
-        let archive = export.await.map_err(|error| error.to_string())?.into_body();
+        let archive = export.await?.into_body();
         let archive = ChunkReader::new(BodyDataStream::new(archive));
-        read_config_digest(archive).await.map_err(|error| format!("cannot read the image: {error}"))
+        read_config_digest(archive).await.context("cannot read the image")
     };
-    let late = || Err(format!("the engine did not send the image within {time_max:?}"));
+    let late = || Err(anyhow!("the engine did not send the image within {time_max:?}"));
     let config = timeout(time_max, reading).await.unwrap_or_else(|_| late())?;
     Ok(ImageContent { config, manifest: Some(id), unpacked_bytes: unpacked_bytes(image) })
 }
@@ -123,12 +120,14 @@ mod tests {
     #[tokio::test]
     async fn classic_image_store_needs_no_archive() {
         let image = EngineImage { id: format_digest(&[1; 32]), size: 7, ..EngineImage::default() };
-        let content = image_content(&image, async { Err::<_, &str>("no request expected") }, LIMIT).await;
-        assert_eq!(content, Ok(ImageContent { config: [1; 32], manifest: None, unpacked_bytes: 7 }));
+        let content =
+            image_content(&image, async { Err(std::io::Error::other("no request expected")) }, LIMIT).await;
+        assert_eq!(content.unwrap(), ImageContent { config: [1; 32], manifest: None, unpacked_bytes: 7 });
         let descriptor = Some(ImageDescriptor { size: 1, ..ImageDescriptor::default() });
         let image = EngineImage { descriptor, ..image };
-        let content = image_content(&image, async { Err::<_, &str>("not available") }, LIMIT).await;
-        assert_eq!(content, Err("not available".into()));
+        let content =
+            image_content(&image, async { Err(std::io::Error::other("not available")) }, LIMIT).await;
+        assert_eq!(content.unwrap_err().to_string(), "not available");
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(crate) async fn serve(
         timeout(UPLOAD_TIME_MAX, read_response_body(request.into_body(), RELEASE_FILE_BYTES_MAX)).await;
     let body = body.map_err(|_| ApiError::invalid("the release file did not arrive in time"))?;
     let body =
-        body.map_err(|error| ApiError::invalid(format!("cannot receive the release file: {error}")))?;
+        body.map_err(|error| ApiError::invalid(format!("cannot receive the release file: {error:#}")))?;
     let store = move || {
         let mut parts = body.splitn(2, |byte| *byte == b'\n');
         let proof =

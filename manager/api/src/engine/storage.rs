@@ -10,7 +10,6 @@ use model::object::image::{ImageContent, ImageDigest};
 use serde_json::Value;
 use tokio::io::AsyncRead;
 
-use super::fetch::ImageFetchFailure;
 use super::proxy::EngineProxy;
 
 /// Paths of the requests, which managers send on a stream of the kind `Engine`.
@@ -39,7 +38,7 @@ pub trait NodeStorage: Send + Sync {
         &'a self,
         content: ImageContent,
         archive: &'a mut (dyn AsyncRead + Send + Unpin),
-    ) -> BoxFuture<'a, Result<String, ImageFetchFailure>>;
+    ) -> BoxFuture<'a, anyhow::Result<String>>;
 }
 
 pub(crate) async fn usage(storage: &dyn NodeStorage, engine: &EngineProxy) -> NodeDiskUsage {

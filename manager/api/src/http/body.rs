@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::bail;
 use bytes::Bytes;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Empty, Full};
@@ -18,11 +19,6 @@ use crate::http::json::{self, RequestBody};
 const API_BODY_TIME_MAX: Duration = Duration::from_secs(10);
 /// Size up to which a request body needs no permit. A larger body needs one of `API_LARGE_BODIES_MAX` permits.
 const API_SMALL_BODY_BYTES_MAX: usize = 64 << 10;
-
-model::message_error! {
-    /// Why the body of a response could not be read.
-    pub struct ReadResponseError;
-}
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Body of a request or response. It is a stream, which may not have arrived completely.
@@ -44,16 +40,13 @@ pub(crate) async fn read_whole_body(
 
 /// Reads the complete response of a Docker Engine. Returns the reason if reading fails, or if the response is larger
 /// than `bytes_max`.
-pub(crate) async fn read_response_body(
-    mut body: HttpBody,
-    bytes_max: usize,
-) -> Result<Vec<u8>, ReadResponseError> {
+pub(crate) async fn read_response_body(mut body: HttpBody, bytes_max: usize) -> anyhow::Result<Vec<u8>> {
     let mut read = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| error.to_string())?;
+        let frame = frame.map_err(anyhow::Error::from_boxed)?;
         read.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
         if read.len() > bytes_max {
-            return Err(format!("the response is larger than {bytes_max} bytes").into());
+            bail!("the response is larger than {bytes_max} bytes");
         }
     }
     Ok(read)

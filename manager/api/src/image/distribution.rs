@@ -151,7 +151,7 @@ async fn content_in_engine(context: &ApiContext, image: &str) -> Option<ImageCon
     let path = format!("/images/{}/get", image_path(&local.id));
     let export = context.engine.get(&path, ENGINE_DOCUMENT_TIME_MAX);
     let content = image_content(&local, export, IMAGE_PIN_READ_TIME_MAX).await;
-    content.inspect_err(|error| warn!(image, %error, "image not pinned")).ok()
+    content.inspect_err(|error| warn!(image, error = format!("{error:#}"), "image not pinned")).ok()
 }
 
 /// Returns an image of this manager's engine if no registry is known to have it. Returns `None` if the engine does not

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use anyhow::{Context, bail};
 use futures_util::{FutureExt, StreamExt, stream};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -26,7 +27,6 @@ use crate::engine::fetch::{FETCH_PATH, line};
 use crate::engine::proxy::EngineError;
 use crate::engine::remote::{self, image_path};
 use crate::host::ClusterControl;
-use crate::http::body::ReadResponseError;
 use crate::http::error::ApiError;
 use crate::http::request::{Query, shortened};
 use crate::http::response::{self, ApiResult, BodyChunk};
@@ -130,7 +130,7 @@ impl ImagePush {
             Err(error) => return forward(failed(error.to_string())).await,
         };
         loop {
-            let event = events.next().await.unwrap_or_else(|error| failed(error.to_string()));
+            let event = events.next().await.unwrap_or_else(|error| failed(format!("{error:#}")));
             let is_final = event.state.is_final();
             forward(event).await;
             if is_final {
@@ -147,18 +147,17 @@ struct ProgressReader {
 }
 
 impl ProgressReader {
-    async fn next(&mut self) -> Result<ImagePushEvent, ReadResponseError> {
+    async fn next(&mut self) -> anyhow::Result<ImagePushEvent> {
         loop {
             if let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.received.drain(..=end).collect();
-                return serde_json::from_slice(&line)
-                    .map_err(|error| format!("invalid progress: {error}").into());
+                return serde_json::from_slice(&line).context("invalid progress");
             }
             if self.received.len() > IMAGE_PUSH_LINE_BYTES_MAX {
-                return Err("invalid progress: the line is too long".into());
+                bail!("invalid progress: the line is too long");
             }
-            let frame = self.body.frame().await.ok_or("the node ended the transfer without a result")?;
-            let frame = frame.map_err(|error| format!("lost the connection to the node: {error}"))?;
+            let frame = self.body.frame().await.context("the node ended the transfer without a result")?;
+            let frame = frame.context("lost the connection to the node")?;
             self.received.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
         }
     }

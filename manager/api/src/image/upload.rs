@@ -9,6 +9,7 @@ use futures_util::TryStreamExt;
 use http_body_util::{BodyDataStream, Limited};
 use model::engine_api::image::EngineImage;
 use model::engine_api::stack::BlobList;
+use model::error_chain::Report;
 use model::object::image::{ImageContent, ImageDigest, parse_digest};
 use system::chunk_reader::ChunkReader;
 
@@ -46,8 +47,9 @@ pub(crate) async fn receive(context: &ApiContext, mut call: ApiCall) -> ApiResul
     let content = ImageContent { config, manifest: None, unpacked_bytes: bytes_max };
     let id = storage.load_upload(content, &mut archive).await.map_err(|reason| {
         ApiError::invalid(format!(
-            "cannot load the image, whose new layers may have {} MiB: {reason}",
-            bytes_max >> 20
+            "cannot load the image, whose new layers may have {} MiB: {}",
+            bytes_max >> 20,
+            Report(&*reason)
         ))
     })?;
     response::json(&EngineImage { id, ..EngineImage::default() })

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use model::error_chain::Report;
 use model::limits::{LOG_LINES_WAITING_MAX, LOG_MESSAGE_BYTES_MAX};
 use model::object::{NodeId, TaskId};
@@ -34,11 +35,6 @@ const LOG_RETRY: Duration = Duration::from_secs(1);
 
 /// Maximum size of an encoded log message: its text and the other fields.
 const LOG_FRAME_BYTES_MAX: usize = LOG_MESSAGE_BYTES_MAX + (1 << 10);
-
-model::message_error! {
-    /// Why the logs of a node are incomplete.
-    struct LogSourceError;
-}
 
 /// Message that the reader of one node's log stream sends to `MergedLogs`.
 enum NodeLogItem {
@@ -225,7 +221,7 @@ async fn read_node_log(
             |task: TaskId| tables.tasks.get(task).is_some_and(|task| !task.status.state.is_final());
         request.tasks.retain(|task, _| may_write(*task));
         if !request.follow || request.tasks.is_empty() {
-            let _ = items.send(NodeLogItem::Missing(broken.into())).await;
+            let _ = items.send(NodeLogItem::Missing(format!("{broken:#}"))).await;
             return;
         }
         tokio::time::sleep(LOG_RETRY).await;
@@ -261,16 +257,16 @@ async fn read_log_stream(
     request: &mut LogRequest,
     control: &dyn ClusterControl,
     items: &mpsc::Sender<NodeLogItem>,
-) -> Result<(), LogSourceError> {
-    let not_there = || format!("node {node} is not available");
+) -> anyhow::Result<()> {
+    let not_there = || anyhow!("node {node} is not available");
     let opening = tokio::time::timeout(LOG_OPEN_WAIT, control.open_logs(node, request.clone()));
     let mut stream = match opening.await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             debug!(error = %Report(&error), "could not open log stream");
-            return Err(not_there().into());
+            return Err(not_there());
         }
-        Err(_) => return Err(not_there().into()),
+        Err(_) => return Err(not_there()),
     };
     loop {
         match read_message::<LogMessage>(&mut stream.recv, LOG_FRAME_BYTES_MAX).await {
@@ -294,10 +290,10 @@ async fn read_log_stream(
             }
             Ok(None) if request.tasks.is_empty() => return Ok(()),
             // The stream ended before the node reported the end of each task's log.
-            Ok(None) => return Err(format!("node {node} disconnected unexpectedly").into()),
+            Ok(None) => bail!("node {node} disconnected unexpectedly"),
             Err(error) => {
                 debug!(%node, error = %Report(&error), "log stream broke");
-                return Err(format!("node {node} disconnected unexpectedly").into());
+                bail!("node {node} disconnected unexpectedly");
             }
         }
     }

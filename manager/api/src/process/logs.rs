@@ -25,7 +25,7 @@ impl ProcessTaskServer {
                     for line in ready {
                         match line {
                             Ok(line) => write_line(&mut piece, style, origin, &line),
-                            Err(reason) => write_incomplete(&mut piece, style, &[reason.into()]),
+                            Err(reason) => write_incomplete(&mut piece, style, &[format!("{reason:#}")]),
                         }
                     }
                     if pieces.send(Ok(piece.into())).await.is_err() {

@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use anyhow::Context;
 use hyper::StatusCode;
 use model::engine_api::access::{AuditRecord, AuditWho};
 use model::error_chain::Report;
@@ -62,11 +63,6 @@ const API_FAILING_ADDRESSES_MAX: usize = 4_096;
 const OWN_ADDRESSES_MAX: usize = 64;
 /// Maximum number of hosts from the records of clients in the server certificate. Further hosts are omitted.
 const CLIENT_HOSTS_MAX: usize = 128;
-
-model::message_error! {
-    /// Why the API has no certificate for a connection.
-    struct ServerCertificateError;
-}
 
 /// Listener of the API on TCP, with its server certificate and its limits.
 pub(crate) struct TcpApiServer {
@@ -208,7 +204,7 @@ impl TcpApiServer {
         match self.certificate(&*control, stream.local_addr()?.ip()) {
             Ok(tls) => tls.accept(stream).await.map(Some),
             Err(reason) => {
-                warn!(%addr, %reason, "rejected API connection, no server certificate");
+                warn!(%addr, reason = format!("{reason:#}"), "rejected API connection, no server certificate");
                 Ok(None)
             }
         }
@@ -271,13 +267,9 @@ impl TcpApiServer {
     /// Returns the TLS server with its current certificate. Issues a new certificate after half of its validity, after
     /// a change of the cluster's root CA, or if this machine has a new name or address. `own` is the address of this
     /// machine to which the client has connected.
-    fn certificate(
-        &self,
-        control: &dyn ClusterControl,
-        own: IpAddr,
-    ) -> Result<TlsServer, ServerCertificateError> {
+    fn certificate(&self, control: &dyn ClusterControl, own: IpAddr) -> anyhow::Result<TlsServer> {
         let tables = control.local_tables();
-        let cluster = tables.cluster().ok_or("this manager has not received the cluster state yet")?;
+        let cluster = tables.cluster().context("this manager has not received the cluster state yet")?;
         let roots = trusted_roots(cluster);
         let issuer = &cluster.authority.certificate_pem;
         let mut names = self.names(own);
@@ -297,8 +289,8 @@ impl TcpApiServer {
         {
             return Ok(shown.tls.clone());
         }
-        let (chain, key) = issue_server(cluster, &names, now).map_err(|error| Report(&error).to_string())?;
-        let tls = TlsServer::new(&chain, &key, &roots).map_err(|error| error.to_string())?;
+        let (chain, key) = issue_server(cluster, &names, now)?;
+        let tls = TlsServer::new(&chain, &key, &roots)?;
         info!(names = ?names.names, addresses = ?names.addresses, "issued server certificate for API clients");
         let renew_at = now.plus(API_SERVER_CERTIFICATE_TIME / 2);
         *shown = Some(ServerCertificate { tls: tls.clone(), roots, issuer: issuer.clone(), names, renew_at });

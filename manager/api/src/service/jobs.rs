@@ -108,11 +108,11 @@ pub(crate) fn describe(tables: &Tables, service: &Service) -> Option<ScheduledJo
         ..Default::default()
     };
     let Some(policy) = schedule::policy(tables, service.spec()) else {
-        let problem = foreign?
-            .policy
-            .err()
-            .unwrap_or_else(|| format!("the labels of {} are turned off", job.source).into());
-        return Some(ScheduledJob { problem: problem.into(), ..job });
+        let problem = foreign?.policy.err().map_or_else(
+            || format!("the labels of {} are turned off", job.source),
+            |error| error.to_string(),
+        );
+        return Some(ScheduledJob { problem, ..job });
     };
     let (zone, times) = split_time_zone(&policy.schedule);
     let status = service.schedule.as_deref();

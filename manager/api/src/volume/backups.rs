@@ -53,7 +53,8 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
         if !backup::has_room(tables, &job.copy) {
             return Err(refused("too many backups are in progress: see `swarm volume ls`".to_owned()));
         }
-        Ok((volumes::start(tables, job, control.now()).map_err(|refusal| refused(refusal.into()))?, ()))
+        let changes = volumes::start(tables, job, control.now());
+        Ok((changes.map_err(|refusal| refused(format!("{refusal:#}")))?, ()))
     })
     .await?;
     jobs::started(id)
@@ -90,7 +91,10 @@ pub(crate) async fn download(context: &ApiContext, call: ApiCall) -> ApiResult {
     let target = target_name(&tables, call.query().get("target"), copy.map(Arc::as_ref))?;
     let (_, backups) = read_target(&*control, &tables, &target, &format!("{}/", name.folder())).await?;
     let (_, size) = backups.into_iter().find(|(stored, _)| *stored == name).ok_or_else(missing)?;
-    let location = backup::target(&tables, &target).map_err(ApiError::not_found)?.location.clone();
+    let location = backup::target(&tables, &target)
+        .map_err(|error| ApiError::not_found(format!("{error:#}")))?
+        .location
+        .clone();
     let (sender, response) = response::streaming("application/octet-stream");
     context.tasks.spawn_until_stopped(async move {
         let sending = async {
@@ -156,7 +160,7 @@ pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResul
     let id = change(&*control, &call.caller, |tables| {
         let copy = restored_copy(tables, &request)?;
         restore::start(tables, copy, job.clone(), control.now(), &mut SystemRandom)
-            .map_err(|refusal| refused(refusal.into()))
+            .map_err(|refusal| refused(format!("{refusal:#}")))
     })
     .await?;
     jobs::started(id)
@@ -197,15 +201,15 @@ async fn select_backup<'a>(
     let (storage, backups) = read_target(control, &tables, &target, &prefix).await?;
     let refused = |reason| ApiError::conflict(format!("cannot restore the {}: {reason}", copy.data));
     let wanted = match request.backup.as_str() {
-        "" => Some(restore::newest(&tables, &copy, backups.iter().map(|(name, _)| name)).map_err(refused)?),
+        "" => Some(
+            restore::newest(&tables, &copy, backups.iter().map(|(name, _)| name))
+                .map_err(|refusal| refused(format!("{refusal:#}")))?,
+        ),
         _ => wanted.as_ref(),
     };
     let (name, size) =
         backups.iter().find(|(name, size)| Some(name) == wanted && *size > 0).ok_or_else(|| {
-            refused(
-                format!("the backup is empty, or is not one of `swarm volume backups --target {target}`")
-                    .into(),
-            )
+            refused(format!("the backup is empty, or is not one of `swarm volume backups --target {target}`"))
         })?;
     Ok((storage, copy.clone(), shown(&target, name, *size)))
 }
@@ -216,7 +220,7 @@ async fn read_target<'a>(
     name: &str,
     prefix: &str,
 ) -> Result<(BackupStorage<'a>, Vec<(BackupName, u64)>), ApiError> {
-    let target = backup::target(tables, name).map_err(ApiError::not_found)?;
+    let target = backup::target(tables, name).map_err(|error| ApiError::not_found(format!("{error:#}")))?;
     let storage = in_time(name, BackupStorage::open(control, &target.location)).await?;
     let backups = in_time(name, storage.list(prefix)).await?;
     Ok((storage, backups))

@@ -44,7 +44,7 @@ async fn start(
         let action = format!("cannot {} the {}", kind_word(&kind), copy.data);
         let changes =
             volumes::start(tables, JobRequest { id, copy, kind: kind.clone(), target }, control.now());
-        Ok((changes.map_err(|reason| ApiError::conflict(format!("{action}: {reason}")))?, ()))
+        Ok((changes.map_err(|reason| ApiError::conflict(format!("{action}: {reason:#}")))?, ()))
     })
     .await?;
     started(id)

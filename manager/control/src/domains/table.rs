@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::{Context, anyhow, bail};
 use model::engine_api::http::{HttpRouteStatus, HttpStatus};
 use model::identity::domain::DomainCertificate;
 use model::object::http::HttpSettings;
@@ -31,11 +32,6 @@ const SECRET_CERTIFICATES_BYTES_MAX: usize = 3 << 20;
 const STACK_BYTES_MAX: usize = 256 << 10;
 /// Maximum size of the secrets in one label.
 const SECRET_BYTES_MAX: usize = 32 << 10;
-
-model::message_error! {
-    /// Why the secrets of a route cannot be used.
-    struct RouteSecretError;
-}
 
 /// The certificate of a domain. It can have a problem and still be in use.
 #[derive(Default)]
@@ -160,14 +156,14 @@ fn resolve(tables: &Tables) -> (DomainClaims, BTreeMap<String, CertificateStatus
             let users = read_secrets(tables, service, &one.auth_secrets).and_then(|text| {
                 parse_users(text.reveal()).ok_or_else(|| {
                     let name = one.auth_secrets.join(",");
-                    format!("secret {name} is no list of users: create it with `htpasswd -nB USER`").into()
+                    anyhow!("secret {name} is no list of users: create it with `htpasswd -nB USER`")
                 })
             });
             match users {
                 Ok(users) => {
                     one.route.users.extend(users.into_iter().map(|(user, hash)| (user, Sensitive::new(hash))))
                 }
-                Err(problem) => one.close(problem),
+                Err(problem) => one.close(format!("{problem:#}")),
             }
         }
         let bytes = encoded_bytes(&one.route);
@@ -188,7 +184,10 @@ fn resolve(tables: &Tables) -> (DomainClaims, BTreeMap<String, CertificateStatus
                 one,
                 room.min(SECRET_CERTIFICATES_BYTES_MAX - certificate_bytes),
             )
-            .unwrap_or_else(|problem| CertificateStatus { current: None, problem: Some(problem.into()) });
+            .unwrap_or_else(|problem| CertificateStatus {
+                current: None,
+                problem: Some(format!("{problem:#}")),
+            });
             certificate_bytes += found.current.as_ref().map_or(0, |(pem, _)| pem.reveal().len());
             certificates.insert(one.route.host.clone(), found);
         }
@@ -212,14 +211,14 @@ fn secret_certificate(
     service: &Service,
     one: &RequestedRoute,
     bytes_max: usize,
-) -> Result<CertificateStatus, RouteSecretError> {
+) -> anyhow::Result<CertificateStatus> {
     let pem = read_secrets(tables, service, &one.tls_secrets)?;
     let name = one.tls_secrets.join(",");
     if pem.reveal().len() > bytes_max {
-        return Err("the certificates of all routes are too large: remove some domains".into());
+        bail!("the certificates of all routes are too large: remove some domains");
     }
     let certificate = DomainCertificate::from_pem(pem.reveal()).map_err(|reason| {
-        format!("secret {name} is no certificate: {reason}. Replace it with `swarm secret rotate`")
+        anyhow!("secret {name} is no certificate: {reason}. Replace it with `swarm secret rotate`")
     })?;
     let problem = (!certificate.is_for(&one.route.host))
         .then(|| format!("the certificate in secret {name} is for other domains"));
@@ -227,18 +226,18 @@ fn secret_certificate(
 }
 
 /// Returns the newest values of the secrets, one after the other.
-fn read_secrets(tables: &Tables, service: &Service, names: &[String]) -> Result<Sensitive, RouteSecretError> {
+fn read_secrets(tables: &Tables, service: &Service, names: &[String]) -> anyhow::Result<Sensitive> {
     let mut values = Vec::new();
     for name in names {
         // A secret of another stack can have got the name after the route was admitted.
         let secret = find_secret(tables, service, name)
             .filter(|secret| may_use(tables, service.owner.as_deref(), &ObjectReference::to_payload(secret)))
-            .ok_or_else(|| format!("secret {name} does not exist: run `swarm secret create`"))?;
+            .with_context(|| format!("secret {name} does not exist: run `swarm secret create`"))?;
         values.push(secret.newest().data.reveal());
     }
     let bytes = Zeroizing::new(values.join(&b'\n'));
     let text = std::str::from_utf8(&bytes).ok().filter(|text| text.len() <= SECRET_BYTES_MAX);
-    text.map(|text| Sensitive::new(text.into())).ok_or_else(|| {
-        format!("secret {} must be a text of at most {SECRET_BYTES_MAX} bytes", names.join(",")).into()
+    text.map(|text| Sensitive::new(text.into())).with_context(|| {
+        format!("secret {} must be a text of at most {SECRET_BYTES_MAX} bytes", names.join(","))
     })
 }

@@ -18,9 +18,27 @@ use super::{RequestedRoute, SERVICE_ROUTES_MAX, labels};
 /// Maximum number of middlewares of a router. With more, its routes are closed.
 const MIDDLEWARES_MAX: usize = 16;
 
-model::message_error! {
-    /// Why labels for Traefik cannot be converted to a route.
-    struct TraefikLabelError;
+/// Why labels for Traefik cannot be converted to a route.
+#[derive(Debug, thiserror::Error)]
+enum TraefikLabelError {
+    #[error("the option {0}")]
+    Option(String),
+    #[error("the entry point {0}")]
+    EntryPoint(String),
+    #[error("the service {0}")]
+    Service(String),
+    #[error("several services without selecting one")]
+    SeveralServices,
+    #[error("an invalid port")]
+    InvalidPort,
+    #[error("the unknown middleware {0}")]
+    UnknownMiddleware(String),
+    #[error("more than {MIDDLEWARES_MAX} middlewares")]
+    TooManyMiddlewares,
+    #[error("a second list of users, or a hash that is neither bcrypt nor $apr1$ in middleware {middleware}")]
+    Users { middleware: String },
+    #[error("{option} in middleware {middleware}")]
+    MiddlewareOption { option: String, middleware: String },
 }
 
 /// The options of a router, a service or a middleware, with their names in lower case.
@@ -145,7 +163,7 @@ fn set_router(route: &mut HttpRoute, router: &TraefikOptions<'_>) -> Result<(), 
             "rule" | "entrypoints" | "middlewares" | "service" | "priority" => {}
             "tls" => has_tls |= !value.eq_ignore_ascii_case("false"),
             _ if option == "tls.certresolver" || option.starts_with("tls.domains[") => has_tls = true,
-            _ => return Err(format!("the option {option}").into()),
+            _ => return Err(TraefikLabelError::Option(option.clone())),
         }
     }
     let mut is_secure = has_tls;
@@ -153,7 +171,7 @@ fn set_router(route: &mut HttpRoute, router: &TraefikOptions<'_>) -> Result<(), 
         match name.as_str() {
             "web" | "http" => is_plain = !has_tls,
             "websecure" | "web-secure" | "https" => is_secure = true,
-            _ => return Err(format!("the entry point {name}").into()),
+            _ => return Err(TraefikLabelError::EntryPoint(name)),
         }
     }
     route.schemes = match (is_plain, is_secure) {
@@ -170,18 +188,18 @@ fn set_backend(
     backends: &TraefikObjects<'_>,
 ) -> Result<(), TraefikLabelError> {
     let backend = match names(router, "service").first() {
-        Some(name) => Some(backends.get(name).ok_or(format!("the service {name}"))?),
-        None if backends.len() > 1 => return Err("several services without selecting one".into()),
+        Some(name) => Some(backends.get(name).ok_or_else(|| TraefikLabelError::Service(name.clone()))?),
+        None if backends.len() > 1 => return Err(TraefikLabelError::SeveralServices),
         None => backends.values().next(),
     };
     for (option, value) in backend.into_iter().flatten() {
         match (option.strip_prefix("loadbalancer.").unwrap_or_default(), *value) {
-            ("server.port", port) => route.port = port.parse().map_err(|_| "an invalid port")?,
+            ("server.port", port) => route.port = port.parse().map_err(|_| TraefikLabelError::InvalidPort)?,
             ("server.scheme", scheme @ ("http" | "h2c")) => route.is_h2c = scheme == "h2c",
             ("passhostheader", value) if is_true(value) => {}
             (name, value) if name.starts_with("sticky") => route.is_sticky |= value != "false",
             (name, _) if name.starts_with("healthcheck.") || name.starts_with("responseforwarding.") => {}
-            _ => return Err(format!("the option {option}").into()),
+            _ => return Err(TraefikLabelError::Option(option.clone())),
         }
     }
     Ok(())
@@ -196,19 +214,23 @@ fn add_middlewares<'a>(
     let mut waiting: Vec<String> = names(router, "middlewares").into_iter().rev().collect();
     for _ in 0..MIDDLEWARES_MAX {
         let Some(name) = waiting.pop() else { break };
-        let options = find(&name).ok_or_else(|| format!("the unknown middleware {name}"))?;
-        add_middleware(route, options).map_err(|what| format!("{what} in middleware {name}"))?;
+        let options = find(&name).ok_or_else(|| TraefikLabelError::UnknownMiddleware(name.clone()))?;
+        add_middleware(route, &name, options)?;
         waiting.extend(names(options, "chain.middlewares").into_iter().rev());
     }
-    if waiting.is_empty() { Ok(()) } else { Err(format!("more than {MIDDLEWARES_MAX} middlewares").into()) }
+    if waiting.is_empty() { Ok(()) } else { Err(TraefikLabelError::TooManyMiddlewares) }
 }
 
 /// Returns the name of an option that is not supported, or whose value is not.
-fn add_middleware(route: &mut HttpRoute, options: &TraefikOptions<'_>) -> Result<(), TraefikLabelError> {
+fn add_middleware(
+    route: &mut HttpRoute,
+    name: &str,
+    options: &TraefikOptions<'_>,
+) -> Result<(), TraefikLabelError> {
     for (option, value) in options {
         add_option(route, options, option, value).ok_or_else(|| match option.as_str() {
-            "basicauth.users" => "a second list of users, or a hash that is neither bcrypt nor $apr1$".into(),
-            _ => option.clone(),
+            "basicauth.users" => TraefikLabelError::Users { middleware: name.into() },
+            _ => TraefikLabelError::MiddlewareOption { option: option.clone(), middleware: name.into() },
         })?;
     }
     Ok(())

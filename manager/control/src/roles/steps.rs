@@ -21,9 +21,15 @@ use store::Tables;
 
 use crate::nodes::NodeReason;
 
-model::message_error! {
-    /// Why a member cannot leave the Raft group now.
-    struct RemovalRefusal;
+/// Why a member cannot leave the Raft group now.
+#[derive(Debug, thiserror::Error)]
+enum RemovalRefusal {
+    #[error("cannot remove the last manager")]
+    LastManager,
+    #[error("removing it would lose quorum: only {reachable} of the other {left} managers are reachable")]
+    LosesQuorum { reachable: usize, left: usize },
+    #[error("no other manager can become the leader")]
+    NoSuccessor,
 }
 
 /// One member of the Raft group, as the leader sees it.
@@ -118,7 +124,7 @@ fn step_down_for_replacement(
         return None;
     }
     remove(leader, group)
-        .map_err(|text| waiting.push(NodeReason { node: leader.node, text: text.into() }))
+        .map_err(|refusal| waiting.push(NodeReason { node: leader.node, text: refusal.to_string() }))
         .ok()
 }
 
@@ -137,7 +143,7 @@ fn removal(snapshot: &Tables, group: &RaftMembership, waiting: &mut Vec<NodeReas
     for member in leavers {
         match remove(member, group) {
             Ok(step) => return Some(step),
-            Err(text) => waiting.push(NodeReason { node: member.node, text: text.into() }),
+            Err(refusal) => waiting.push(NodeReason { node: member.node, text: refusal.to_string() }),
         }
     }
     None
@@ -151,13 +157,10 @@ fn remove(member: &GroupMember, group: &RaftMembership) -> Result<RoleStep, Remo
     let left = others().count();
     let reachable = others().filter(|other| other.reachable).count();
     if left == 0 {
-        return Err("cannot remove the last manager".into());
+        return Err(RemovalRefusal::LastManager);
     }
     if reachable < left / 2 + 1 {
-        return Err(format!(
-            "removing it would lose quorum: only {reachable} of the other {left} managers are reachable"
-        )
-        .into());
+        return Err(RemovalRefusal::LosesQuorum { reachable, left });
     }
     if member.raft_id != group.me {
         return Ok(RoleStep::Remove { raft_id: member.raft_id });
@@ -166,7 +169,7 @@ fn remove(member: &GroupMember, group: &RaftMembership) -> Result<RoleStep, Remo
         .filter(|other| other.reachable)
         .min_by_key(|other| (other.lag.unwrap_or(u64::MAX), other.raft_id))
         .map(|other| RoleStep::TransferLeadership { to: other.raft_id })
-        .ok_or_else(|| "no other manager can become the leader".into())
+        .ok_or(RemovalRefusal::NoSuccessor)
 }
 
 fn node_step(

@@ -18,8 +18,10 @@ pub(crate) mod topic;
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::Arc;
 
+use model::error_chain::Report;
 use model::object::scaling::replicas;
 use model::object::{Service, ServiceId, ServiceMode};
 use model::policy::scaling::ScalePolicy;
@@ -31,9 +33,30 @@ pub use self::signals::{ServiceUsage, TaskUsage};
 use crate::services::spec::phase::ServicePhase;
 use store::{ObjectWrite, ProposedChange, Tables};
 
-model::message_error! {
-    /// Why a PromQL query has no result.
-    pub struct PrometheusQueryError;
+/// Why a PromQL query has no result.
+///
+/// A retry can always help, because the server and its data change. The query is repeated at its usual interval.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum PrometheusQueryError {
+    #[error("the cluster has no server for queries. Set it with `swarm update --prometheus URL`")]
+    NoServer,
+    #[error(transparent)]
+    Request(Arc<dyn Error + Send + Sync>),
+    #[error("no response from {host}: timed out")]
+    TimedOut { host: String },
+    #[error("no response from {host}")]
+    NoResponse { host: String, source: Arc<dyn Error + Send + Sync> },
+    #[error("{host} has responded with the status {status}, and not with JSON")]
+    NotJson { host: String, status: http::StatusCode },
+    /// Contains the message of the server.
+    #[error("{0}")]
+    Rejected(String),
+    #[error("the result is empty. If this means 0, append `or vector(0)`")]
+    Empty,
+    #[error("the result has several values. Combine them, for example with sum()")]
+    SeveralValues,
+    #[error("the result is not a finite number")]
+    NotFinite,
 }
 
 /// The result of the PromQL query of a service, or why there is none.
@@ -125,7 +148,9 @@ fn decide_service(
     }
     // Only the first error is stored, because a text that changes would cause a write in each period.
     match &scaler.query {
-        Some(Err(error)) => drop(status.query_failure.get_or_insert_with(|| (wall, error.clone().into()))),
+        Some(Err(error)) => {
+            status.query_failure.get_or_insert_with(|| (wall, Report(error).to_string()));
+        }
         None if scaler.policy.query.is_some() => {}
         Some(Ok(_)) | None => status.query_failure = None,
     }

@@ -143,8 +143,15 @@ fn query_starts_and_stops_a_service_but_not_while_it_fails() {
             world.service().scaling.as_ref().is_some_and(|status| status.query_failure.is_some()),
         )
     };
-    let results =
-        [Ok(0.0), Ok(250.0), Err("refused".into()), Ok(1.0), Ok(0.0), Err("refused".into())].map(&mut run);
+    let results = [
+        Ok(0.0),
+        Ok(250.0),
+        Err(super::PrometheusQueryError::Empty),
+        Ok(1.0),
+        Ok(0.0),
+        Err(super::PrometheusQueryError::Empty),
+    ]
+    .map(&mut run);
     assert_eq!(results, [(0, false), (3, false), (3, true), (1, false), (0, false), (0, true)]);
 }
 

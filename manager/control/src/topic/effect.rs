@@ -134,7 +134,7 @@ impl DeliveryError {
     }
 }
 
-/// Why a program of the admin has not succeeded.
+/// Why a program of the admin has not succeeded. A retry can always help, because the admin can repair the program.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminProgramError {
     #[error("cannot run the program on the leader: {0}")]

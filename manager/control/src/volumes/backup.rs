@@ -6,6 +6,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use model::object::backup_name::BackupName;
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::volume::local_data_of_slot;
@@ -19,7 +20,7 @@ use store::{ProposedChange, Tables};
 use super::group::{group, tasks_using};
 use super::rules::reachable;
 use super::steps::{JobRequest, create_job, new_job, start};
-use super::{JobRefusal, StoredJob, active_jobs};
+use super::{StoredJob, active_jobs};
 use crate::services::data::stop_for_job::can_stop_tasks;
 
 /// Limits of the pause after a failed backup, which doubles with each failure. The schedule can start a backup earlier.
@@ -55,11 +56,10 @@ pub fn policy_or_default(tables: &Tables, copy: &VolumeCopy) -> BackupPolicy {
     policy(tables, copy).map(|(_, policy)| policy).unwrap_or_default()
 }
 
-pub fn target<'a>(tables: &'a Tables, name: &str) -> Result<&'a BackupTarget, JobRefusal> {
+pub fn target<'a>(tables: &'a Tables, name: &str) -> anyhow::Result<&'a BackupTarget> {
     let found = tables.cluster().and_then(|cluster| cluster.backup_targets.get(name));
-    found.ok_or_else(|| {
+    found.with_context(|| {
         format!("no backup target is named {name}. An admin can add it with `swarm volume target create`")
-            .into()
     })
 }
 
@@ -84,7 +84,7 @@ pub fn start_due(tables: &Tables, id: VolumeJobId, now: Timestamp) -> Option<Vec
     Some(start(tables, request(), now).unwrap_or_else(|reason| {
         let mut failed = new_job(tables, &request(), now);
         failed.copies = vec![copy.clone()];
-        failed.job.phase = VolumeJobPhase::Failed { reason: reason.into() };
+        failed.job.phase = VolumeJobPhase::Failed { reason: format!("{reason:#}") };
         record_result(tables, &mut failed, now);
         create_job(tables, failed)
     }))
@@ -143,8 +143,8 @@ pub(super) fn volumes_together(tables: &Tables, copy: &Arc<VolumeCopy>) -> Vec<A
 }
 
 /// Returns the name of the backup that a job writes, which has begun at `time`.
-pub fn name(stored: &StoredJob, time: Timestamp) -> Result<BackupName, JobRefusal> {
-    let first = stored.copies.first().ok_or("the job has no volume")?;
+pub fn name(stored: &StoredJob, time: Timestamp) -> anyhow::Result<BackupName> {
+    let first = stored.copies.first().context("the job has no volume")?;
     let user = first.users.iter().find_map(|(service, slots)| Some(format!("{service}.{}", slots.first()?)));
     let name = BackupName {
         time,
@@ -155,11 +155,11 @@ pub fn name(stored: &StoredJob, time: Timestamp) -> Result<BackupName, JobRefusa
         is_manual: matches!(stored.job.kind, VolumeJobKind::Backup { is_scheduled: false, .. }),
     };
     BackupName::parse(&name.to_string())
-        .ok_or_else(|| format!("the names of the volumes are too long together: {}", name.folder()).into())
+        .with_context(|| format!("the names of the volumes are too long together: {}", name.folder()))
 }
 
 /// Returns the command of a backup or a restore with its task, or `None` if the job copies files.
-pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand>, JobRefusal> {
+pub fn command(tables: &Tables, stored: &StoredJob) -> anyhow::Result<Option<TaskCommand>> {
     let Some(copy) = stored.copies.first().filter(|_| uses_command(&stored.job.kind)) else {
         return Ok(None);
     };
@@ -168,7 +168,7 @@ pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand
         let labels = &service.spec().policy().backup;
         Some((service, if is_restore { labels.restore_command.as_ref()? } else { labels.command.as_ref()? }))
     });
-    let (service, line) = found.ok_or_else(|| {
+    let (service, line) = found.with_context(|| {
         if is_restore {
             format!("the service of the {} needs the label {RESTORE_COMMAND_LABEL}", copy.data)
         } else {
@@ -178,12 +178,12 @@ pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand
     let mut tasks = tasks_using(tables, &copy.data, copy.node).filter(|task| task.service == service.id);
     let name = service.name();
     let task = tasks.find(|task| task.should_run() && task.status.state == TaskState::Running);
-    let task = task.ok_or_else(|| format!("no task of {name} is running with the {}", copy.data))?;
+    let task = task.with_context(|| format!("no task of {name} is running with the {}", copy.data))?;
     // An operator can have set the label, and a change of labels replaces no task.
     if service.sandboxed_stack().is_some() && !service.is_spec_sandboxed(task.spec) {
-        return Err(format!(
+        bail!(
             "an operator has changed {name} since the start of its task. Restart it with `swarm service update --force {name}`"
-        ).into());
+        );
     }
     Ok(Some(TaskCommand { task: task.id, line: line.clone() }))
 }
@@ -212,7 +212,7 @@ pub(super) fn uses_command(kind: &VolumeJobKind) -> bool {
 }
 
 /// Returns the reason if a backup or a restore must not start or continue.
-pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> Result<(), JobRefusal> {
+pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> anyhow::Result<()> {
     if let BackupLocation::Folder { node, .. } = target(tables, target_name)?.location {
         reachable(tables, node)?;
     }
@@ -227,11 +227,10 @@ pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> R
         .flat_map(|copy| tasks_using(tables, &copy.data, copy.node));
     let mut services = tasks.filter_map(|task| tables.services.get(task.service));
     match services.find(|service| !can_stop_tasks(service)) {
-        Some(service) => Err(format!(
+        Some(service) => Err(anyhow!(
             "{} is using the volume, and tasks of jobs and global services cannot be stopped",
             service.name()
-        )
-        .into()),
+        )),
         None => Ok(()),
     }
 }

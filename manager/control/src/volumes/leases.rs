@@ -12,9 +12,17 @@ use model::time::Monotonic;
 use model::wire::lease::{LEASE_TAKEOVER_WAIT, LeaseAction, LeaseRequest};
 use store::Tables;
 
-model::message_error! {
-    /// Why a task does not get the lease of its data.
-    pub struct LeaseRefusal;
+/// Why a task does not get the lease of its data.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LeaseRefusal {
+    #[error("the managers have no leader")]
+    NoLeader,
+    #[error("the task was replaced")]
+    TaskReplaced,
+    #[error("a task of {service} on {node} has the lease of the {data}")]
+    Held { service: String, node: String, data: LocalData },
+    #[error("the leader was elected less than {} s ago", LEASE_TAKEOVER_WAIT.as_secs())]
+    NewLeader,
 }
 
 /// The leases that this manager has granted in one term.
@@ -58,7 +66,7 @@ impl LeaseTable {
         }
         let found = tables.tasks.get(task).filter(|found| found.node == Some(node) && found.is_on_node());
         let spec = found.and_then(|found| tables.services.get(found.service)?.spec_at(found.spec));
-        let (Some(found), Some(spec)) = (found, spec) else { return Err("the task was replaced".into()) };
+        let (Some(found), Some(spec)) = (found, spec) else { return Err(LeaseRefusal::TaskReplaced) };
         let data = leased_data(&spec.task.container, &spec.labels);
         let mut data = names_in_slot(data, spec, found.service, found.slot.number());
         // The remaining templates depend on the node, so no other node uses these names.
@@ -70,11 +78,10 @@ impl LeaseTable {
                         tables.tasks.get(holder.task).and_then(|task| tables.services.get(task.service));
                     let name = service.map_or("a removed service", |service| service.name());
                     let node = tables.hostname_or_id(holder.node);
-                    return Err(format!("a task of {name} on {node} has the lease of the {data}").into());
+                    return Err(LeaseRefusal::Held { service: name.into(), node, data: data.clone() });
                 }
                 None if action == LeaseAction::Acquire && now < self.unknown_until => {
-                    let seconds = LEASE_TAKEOVER_WAIT.as_secs();
-                    return Err(format!("the leader was elected less than {seconds} s ago").into());
+                    return Err(LeaseRefusal::NewLeader);
                 }
                 Some(_) | None => {}
             }

@@ -37,11 +37,6 @@ pub use stamps::restored_stamp;
 pub use steps::{JobRequest, JobStep, advance, start};
 use store::{ObjectWrite, ProposedChange, Tables};
 
-model::message_error! {
-    /// Why a job cannot start or continue.
-    pub struct JobRefusal;
-}
-
 /// A job with the copies that it reads. All of them are on the same node.
 #[derive(Clone, Debug)]
 pub struct StoredJob {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::{Context, bail};
 use model::object::backup_name::BackupName;
 use model::object::volume::REPLACED_INFIX;
 use model::object::volume_job::{RestoreJob, VolumeJob, VolumeJobKind, VolumeJobPhase};
@@ -11,11 +12,11 @@ use model::random::Random;
 use model::time::Timestamp;
 use store::{ObjectWrite, ProposedChange, Tables};
 
+use super::StoredJob;
 use super::backup::{self, uses_command};
 use super::group::{group, users};
 use super::rules::check;
 use super::steps::{JobRequest, check_idle, create_job, new_job};
-use super::{JobRefusal, StoredJob};
 
 /// Returns the newest backup of a copy. Fails if it could be a backup of other data with the same name: of another replica,
 /// or of the empty volume with which a service has started in a new cluster.
@@ -23,17 +24,17 @@ pub fn newest<'a>(
     tables: &Tables,
     copy: &VolumeCopy,
     stored: impl Iterator<Item = &'a BackupName>,
-) -> Result<&'a BackupName, JobRefusal> {
+) -> anyhow::Result<&'a BackupName> {
     let name = copy.data.name();
     let candidates: Vec<_> =
         stored.filter(|backup| backup.volumes.iter().any(|volume| volume == name)).collect();
-    let newest = candidates.iter().copied().max().ok_or("the target has no backup of it")?;
+    let newest = candidates.iter().copied().max().context("the target has no backup of it")?;
     let has_replicas =
         tables.copies_of(&copy.data).any(|other| !other.is_outdated && other.node != copy.node);
     if has_replicas || candidates.iter().any(|other| other.history != newest.history) {
-        return Err(format!(
+        bail!(
             "several replicas or clusters have a volume with this name. Select one of `swarm volume backups {name}`"
-        ).into());
+        );
     }
     Ok(newest)
 }
@@ -46,8 +47,8 @@ pub fn start(
     job: RestoreJob,
     now: Timestamp,
     random: &mut dyn Random,
-) -> Result<(Vec<ProposedChange>, VolumeJobId), JobRefusal> {
-    let name = BackupName::parse(&job.backup).ok_or("invalid name of a backup")?;
+) -> anyhow::Result<(Vec<ProposedChange>, VolumeJobId)> {
+    let name = BackupName::parse(&job.backup).context("invalid name of a backup")?;
     let request = JobRequest {
         id: VolumeJobId::generate(random),
         copy: copy.clone(),
@@ -56,11 +57,11 @@ pub fn start(
     };
     let mut stored = new_job(tables, &request, now);
     if name.is_dump && copy.users.is_empty() {
-        return Err(format!(
+        bail!(
             "the backup is the output of a command, which only a running service can read. Deploy the service, and then \
              run `swarm volume restore {} {name}` without --node",
             copy.data.name()
-        ).into());
+        );
     } else if name.is_dump {
         // The command can change all of these volumes, so all of them are kept.
         stored.copies = backup::volumes_together(tables, &copy);
@@ -69,7 +70,7 @@ pub fn start(
         if !name.volumes.is_sorted_by(|one, other| one < other)
             || !name.volumes.iter().any(|volume| volume == copy.data.name())
         {
-            return Err(format!("the backup contains other volumes: {}", name.volumes.join(", ")).into());
+            bail!("the backup contains other volumes: {}", name.volumes.join(", "));
         }
         let together = group(tables, &copy);
         stored.copies.clear();
@@ -82,9 +83,7 @@ pub fn start(
             stored.copies.push(match found {
                 Some(found) => found.clone(),
                 None if tables.copies_of(&data).next().is_some() => {
-                    return Err(
-                        format!("the backup also contains the {data}, which other tasks use now").into()
-                    );
+                    bail!("the backup also contains the {data}, which other tasks use now");
                 }
                 None => Arc::new(VolumeCopy {
                     hostname: copy.hostname.clone(),
@@ -102,7 +101,7 @@ pub fn start(
 }
 
 /// Returns an error if a task has an anonymous volume inside this one. Its previous content would not be kept.
-fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> Result<(), JobRefusal> {
+fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> anyhow::Result<()> {
     for user in users(tables, copy) {
         let data = LocalData::anonymous(&user.spec.name, user.slot);
         let anonymous = tables.copy_on(&data, copy.node);
@@ -113,10 +112,10 @@ fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> Result<(), Job
         let mut paths =
             anonymous.iter().filter(|copy| !copy.is_outdated).flat_map(|copy| copy.anonymous.keys());
         if let Some(path) = paths.find(is_hidden) {
-            return Err(format!(
+            bail!(
                 "{} stores {path} in an anonymous volume, whose content could not be kept. Mount a named volume at this path",
                 user.name()
-            ).into());
+            );
         }
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! Whether a job is safe. The rules are checked before each step, because services and nodes change during a job.
 
+use anyhow::{anyhow, bail};
 use model::object::container::MountKind;
 use model::object::data_stamp::DataFault;
 use model::object::service::RuntimeKind;
@@ -9,7 +10,7 @@ use model::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, Volume
 use store::Tables;
 
 use super::group::{CopyUser, group, moving_slots, tasks_using};
-use super::{JobRefusal, StoredJob, backup};
+use super::{StoredJob, backup};
 use crate::placement;
 use crate::services::data::stop_for_job::can_stop_tasks;
 
@@ -17,28 +18,26 @@ use crate::services::data::stop_for_job::can_stop_tasks;
 const JOB_VOLUMES_MAX: usize = 64;
 
 /// Returns the reason if the job must not start or continue.
-pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
+pub fn check(tables: &Tables, stored: &StoredJob) -> anyhow::Result<()> {
     let StoredJob { job, source, copies } = stored;
     let source = reachable(tables, *source)?;
     let target = reachable(tables, job.target)?;
     let hostname = target.hostname_or_id();
     let mut runtimes = target.description.iter().flat_map(|description| &description.runtimes);
     if !runtimes.any(|runtime| runtime == RuntimeKind::Container.node_runtime()) {
-        return Err(format!("{hostname} has no Docker Engine").into());
+        bail!("{hostname} has no Docker Engine");
     }
     if copies.len() > JOB_VOLUMES_MAX {
-        return Err(format!("more than {JOB_VOLUMES_MAX} volumes belong together").into());
+        bail!("more than {JOB_VOLUMES_MAX} volumes belong together");
     }
     for copy in copies {
         match &copy.data {
             data if copy.is_outdated => {
-                return Err(format!("the {data} on {} is outdated", copy.hostname).into());
+                bail!("the {data} on {} is outdated", copy.hostname);
             }
             LocalData::Volume(name) if is_volume_name(name) => {}
             data => {
-                return Err(
-                    format!("the {data} belongs to its node: only named volumes can be copied").into()
-                );
+                bail!("the {data} belongs to its node: only named volumes can be copied");
             }
         }
     }
@@ -47,22 +46,22 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
     }
     // A transfer issues a new generation, which would win against the newer data of a missing node.
     if let Some(copy) = copies.iter().find(|copy| copy.expected.is_unconfirmed) {
-        return Err(format!("the {} on {} {}", copy.data, copy.hostname, DataFault::Unconfirmed).into());
+        bail!("the {} on {} {}", copy.data, copy.hostname, DataFault::Unconfirmed);
     }
     copies.iter().try_for_each(|copy| check_vacant(tables, stored, copy))?;
     if matches!(job.kind, VolumeJobKind::Clone { .. }) {
         return Ok(());
     }
     if target.spec.availability != NodeAvailability::Active {
-        return Err(format!("{hostname} has the availability {}", target.spec.availability).into());
+        bail!("{hostname} has the availability {}", target.spec.availability);
     }
     let needed = copies.first().map(|first| group(tables, first)).unwrap_or_default();
     if let Some(new) = needed.iter().find(|needed| !copies.iter().any(|copy| copy.id == needed.id)) {
-        return Err(format!("a service now also uses the {}. Try again to include it", new.data).into());
+        bail!("a service now also uses the {}. Try again to include it", new.data);
     }
     for user in copies.iter().flat_map(|copy| moving_slots(tables, copy)) {
         placement::fits(target, user.service.spec())
-            .map_err(|failure| format!("{} cannot run on {hostname}: {failure}", user.name()))?;
+            .map_err(|failure| anyhow!("{} cannot run on {hostname}: {failure}", user.name()))?;
         if job.kind == VolumeJobKind::Move {
             check_movable(tables, &user, source)?;
         }
@@ -70,27 +69,27 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
     Ok(())
 }
 
-pub(super) fn reachable(tables: &Tables, id: NodeId) -> Result<&Node, JobRefusal> {
+pub(super) fn reachable(tables: &Tables, id: NodeId) -> anyhow::Result<&Node> {
     match tables.nodes.get(id) {
         Some(node) if node.status.state != NodeState::Down => Ok(node),
-        Some(node) => Err(format!("{} is down", node.hostname_or_id()).into()),
-        None => Err(format!("node {id} was removed from the cluster").into()),
+        Some(node) => Err(anyhow!("{} is down", node.hostname_or_id())),
+        None => Err(anyhow!("node {id} was removed from the cluster")),
     }
 }
 
 /// Checks that the target has no data that the job would overwrite. The target also checks the files themselves.
-fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Result<(), JobRefusal> {
+fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> anyhow::Result<()> {
     let (target, (data, history)) = (stored.job.target, stored.on_target(copy));
     let name = data.name();
     let hostname = tables.hostname_or_id(target);
     if let VolumeJobKind::Clone { .. } = stored.job.kind {
         let mut specs = tables.services.iter().map(|service| &service.spec().task.container);
         if !is_volume_name(name) {
-            return Err("invalid name: use at least two letters, digits, '_', '.' or '-'".into());
+            bail!("invalid name: use at least two letters, digits, '_', '.' or '-'");
         } else if tables.copies_of(&data).next().is_some()
             || specs.any(|spec| local_data(spec).contains(&data))
         {
-            return Err(format!("the {data} already exists, or a service uses this name").into());
+            bail!("the {data} already exists, or a service uses this name");
         }
     }
     let writes_there = |other: &VolumeCopy| {
@@ -104,63 +103,52 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Resul
     let present = tables.copy_on(&data, target);
     if present.is_some_and(|there| !there.is_outdated) || tasks_using(tables, &data, target).next().is_some()
     {
-        Err(format!("the {data} is already in use on {hostname}").into())
+        Err(anyhow!("the {data} is already in use on {hostname}"))
     } else if present
         .is_some_and(|there| there.is_standby && there.history() != history && there.users != copy.users)
     {
-        Err(format!("{hostname} has the standby copy of another replica's {data}").into())
+        Err(anyhow!("{hostname} has the standby copy of another replica's {data}"))
     } else if present.is_some_and(|there| there.history() != history) {
-        Err(format!(
+        Err(anyhow!(
             "{hostname} has an outdated copy of the {data} with changes that the current copy lacks. If they are not \
              needed, delete it with `swarm volume rm {name} --node {target}`"
-        ).into())
+        ))
     } else if tables.volume_copies.iter().any(|other| writes_there(other)) {
-        Err(format!("another {data} is being copied to {hostname}").into())
+        Err(anyhow!("another {data} is being copied to {hostname}"))
     } else {
         Ok(())
     }
 }
 
 /// Checks that the slot can start on another node with all of its data.
-fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<(), JobRefusal> {
+fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> anyhow::Result<()> {
     let service = &user.spec.name;
     let name = user.name();
     if !can_stop_tasks(user.service) {
         let mut tasks = tables.tasks_of_service(user.service.id);
         if tasks.any(|task| task.is_on_node() && task.node == Some(source.id)) {
-            return Err(format!(
-                "{service} is using the volume, and tasks of jobs and global services cannot move"
-            )
-            .into());
+            bail!("{service} is using the volume, and tasks of jobs and global services cannot move");
         }
     }
     let mut mounts = user.spec.task.container.mounts.iter();
     if let Some(mount) = mounts.find(|mount| mount.kind == MountKind::Volume && mount.source.is_empty()) {
         let path = &mount.target;
-        return Err(format!(
-            "{name} has an anonymous volume at {path}, which would be left behind. Use a named volume"
-        )
-        .into());
+        bail!("{name} has an anonymous volume at {path}, which would be left behind. Use a named volume");
     }
     for data in user.data() {
         if data.is_project() {
             if tables.copy_on(&data, source.id).is_some_and(|copy| !copy.is_outdated) {
-                return Err(format!("{name} has changed the {data}, which would be left behind").into());
+                bail!("{name} has changed the {data}, which would be left behind");
             }
             continue;
         }
         let is_shared = source.description.as_ref().is_some_and(|node| data.is_on_network(node));
         if matches!(data, LocalData::Folder(_)) && !is_shared {
-            return Err(format!(
-                "{name} also writes to the {data}, which would be left behind. Use a named volume"
-            )
-            .into());
+            bail!("{name} also writes to the {data}, which would be left behind. Use a named volume");
         }
         let is_unrecorded = !is_shared && tables.copy_on(&data, source.id).is_none();
         if is_unrecorded && tasks_using(tables, &data, source.id).next().is_some() {
-            return Err(
-                format!("{name} is starting with the new {data}. Try again when it is running").into()
-            );
+            bail!("{name} is starting with the new {data}. Try again when it is running");
         }
     }
     Ok(())

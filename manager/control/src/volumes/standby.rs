@@ -31,7 +31,7 @@ pub fn start_due_standby(tables: &Tables, id: VolumeJobId, now: Timestamp) -> Op
     Some(start(tables, request(), now).unwrap_or_else(|reason| {
         let mut failed = new_job(tables, &request(), now);
         failed.copies = vec![copy.clone()];
-        failed.job.phase = VolumeJobPhase::Failed { reason: reason.into() };
+        failed.job.phase = VolumeJobPhase::Failed { reason: format!("{reason:#}") };
         create_job(tables, failed)
     }))
 }

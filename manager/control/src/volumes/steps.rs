@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use anyhow::{anyhow, bail};
 use model::foreign_text;
 use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
 use model::object::{NodeId, ObjectMeta, VolumeCopy, VolumeCopyId, VolumeJobId};
@@ -12,7 +13,7 @@ use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::group::{group, tasks_using, users};
 use super::rules::check;
-use super::{JobRefusal, StoredJob, backup, removal, restore, stamps, standby};
+use super::{StoredJob, backup, removal, restore, stamps, standby};
 use crate::placement;
 
 /// Maximum number of transfers of one job. If the leader changes more often, the job fails.
@@ -60,17 +61,16 @@ pub enum JobStep {
 
 /// Returns the changes that start a job for a copy and for all volumes that belong to it. A job of a user replaces a
 /// standby copy in progress.
-pub fn start(
-    tables: &Tables,
-    request: JobRequest,
-    now: Timestamp,
-) -> Result<Vec<ProposedChange>, JobRefusal> {
+pub fn start(tables: &Tables, request: JobRequest, now: Timestamp) -> anyhow::Result<Vec<ProposedChange>> {
     let mut stored = new_job(tables, &request, now);
     check_idle(tables, &stored)?;
     let mut refusals = Vec::new();
     for target in request.target.map_or_else(|| candidates(tables, &request.copy), |node| vec![node]) {
         stored.job.target = target;
-        match check(tables, &stored).and_then(|()| check_room(tables, &stored)) {
+        match check(tables, &stored)
+            .and_then(|()| check_room(tables, &stored))
+            .map_err(|error| format!("{error:#}"))
+        {
             Ok(()) => return Ok(create_job(tables, stored)),
             Err(reason) if refusals.len() < REFUSALS_MAX && !refusals.contains(&reason) => {
                 refusals.push(reason)
@@ -78,26 +78,25 @@ pub fn start(
             Err(_) => {}
         }
     }
-    let refusals: Vec<String> = refusals.into_iter().map(String::from).collect();
+
     Err(match (refusals.join("; "), request.target) {
-        (reason, Some(_)) => reason.into(),
-        (reasons, None) if reasons.is_empty() => "the cluster has no other node".into(),
-        (reasons, None) => format!("no suitable node ({reasons})").into(),
+        (reason, Some(_)) => anyhow!(reason),
+        (reasons, None) if reasons.is_empty() => anyhow!("the cluster has no other node"),
+        (reasons, None) => anyhow!("no suitable node ({reasons})"),
     })
 }
 
 /// Returns an error if a job other than a standby copy is using the volumes.
-pub(super) fn check_idle(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
+pub(super) fn check_idle(tables: &Tables, stored: &StoredJob) -> anyhow::Result<()> {
     let mut jobs = stored.copies.iter().filter_map(|copy| Some((copy, tables.active_job(copy)?)));
     let Some((copy, job)) = jobs.find(|(_, job)| job.kind != VolumeJobKind::Standby) else { return Ok(()) };
     let data = &copy.data;
     let name = copy.data.name();
     Err(match job.kind.backup_target() {
-        Some(_) => format!(
+        Some(_) => anyhow!(
             "a backup or restore of the {data} is in progress. Wait, or use `swarm volume cancel {name}`"
-        )
-        .into(),
-        None => format!("the {data} is already being copied to {}", tables.hostname_or_id(job.target)).into(),
+        ),
+        None => anyhow!("the {data} is already being copied to {}", tables.hostname_or_id(job.target)),
     })
 }
 
@@ -113,7 +112,7 @@ pub fn advance(
         return Vec::new();
     };
     let step = match check(tables, &stored).and_then(|()| check_step(tables, &stored, &step)) {
-        Err(reason) if !matches!(step, JobStep::Fail(_)) => JobStep::Fail(reason.into()),
+        Err(reason) if !matches!(step, JobStep::Fail(_)) => JobStep::Fail(format!("{reason:#}")),
         Ok(()) | Err(_) => step,
     };
     match step {
@@ -255,7 +254,7 @@ fn candidates(tables: &Tables, copy: &VolumeCopy) -> Vec<NodeId> {
 }
 
 /// Checks that the target of a move has the resources and ports for one more task of each service.
-fn check_room(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
+fn check_room(tables: &Tables, stored: &StoredJob) -> anyhow::Result<()> {
     let moved = stored.copies.iter().filter(|_| stored.job.kind == VolumeJobKind::Move);
     let mut users: Vec<_> = moved.flat_map(|copy| users(tables, copy)).collect();
     users.sort_by_key(|user| user.service.id);
@@ -265,29 +264,26 @@ fn check_room(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
             placement::explain(tables, None, user.service, user.service.current.number).into_iter();
         if let Some(failure) = nodes.find(|node| node.node == stored.job.target).and_then(|node| node.failure)
         {
-            return Err(format!(
-                "{} cannot run on {}: {failure}",
-                user.name(),
-                tables.hostname_or_id(stored.job.target)
-            )
-            .into());
+            bail!("{} cannot run on {}: {failure}", user.name(), tables.hostname_or_id(stored.job.target));
         }
     }
     Ok(())
 }
 
-fn check_step(tables: &Tables, stored: &StoredJob, step: &JobStep) -> Result<(), JobRefusal> {
+fn check_step(tables: &Tables, stored: &StoredJob, step: &JobStep) -> anyhow::Result<()> {
     let is_used =
         || stored.copies.iter().any(|copy| tasks_using(tables, &copy.data, copy.node).next().is_some());
     let may_switch = || stored.job.phase == VolumeJobPhase::Stopped && !is_used();
     match step {
         JobStep::Begin if stored.job.attempts >= ATTEMPTS_MAX => {
-            Err("the leader has changed too often".into())
+            Err(anyhow!("the leader has changed too often"))
         }
         // Tasks may have written to the restored data already, so a second restore could lose their changes.
-        JobStep::Begin if restore::may_have_changed_data(&stored.job) => Err("the leader has changed".into()),
+        JobStep::Begin if restore::may_have_changed_data(&stored.job) => {
+            Err(anyhow!("the leader has changed"))
+        }
         JobStep::Finish { .. } if stored.job.kind == VolumeJobKind::Move && !may_switch() => {
-            Err("a task has used the volume during the last pass".into())
+            Err(anyhow!("a task has used the volume during the last pass"))
         }
         JobStep::Begin
         | JobStep::Progress { .. }

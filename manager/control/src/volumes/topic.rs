@@ -211,7 +211,7 @@ impl VolumeJobControl {
 fn danger(tables: &Tables, stored: &StoredJob, progress: &JobProgress) -> Option<String> {
     match progress {
         JobProgress::Written { .. } | JobProgress::Working => {
-            volumes::check(tables, stored).err().map(String::from)
+            volumes::check(tables, stored).err().map(|error| format!("{error:#}"))
         }
         JobProgress::Unwritten { .. } => None,
     }

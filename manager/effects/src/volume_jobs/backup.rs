@@ -1,6 +1,7 @@
 //! Carries out backups and restores. The encrypted data passes through the leader, so that no worker needs the credentials
 //! of a target, or can read or delete the backups of other nodes.
 
+use anyhow::{anyhow, bail};
 use control::volumes::{JobStep, StoredJob, backup, restore, restored_stamp};
 use model::object::backup_name::BackupName;
 use model::object::volume_job::RestoreJob;
@@ -10,7 +11,7 @@ use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::Instant;
 use volume_io::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, inspect_data};
 
-use super::{JobRunner, PROGRESS_PERIOD, VolumeJobFailure};
+use super::{JobRunner, PROGRESS_PERIOD};
 
 /// Maximum number of old backups that are deleted after one backup. The next backup deletes further ones.
 const DELETIONS_MAX: usize = 100;
@@ -22,7 +23,7 @@ impl JobRunner {
         target: &str,
         mode: BackupMode,
         is_scheduled: bool,
-    ) -> Result<JobStep, VolumeJobFailure> {
+    ) -> anyhow::Result<JobStep> {
         let tables = self.host.local_tables();
         let target = backup::target(&tables, target)?;
         let name = backup::name(stored, stored.job.since)?;
@@ -33,7 +34,7 @@ impl JobRunner {
         // Backups of the wrong data would displace the good ones.
         for copy in &stored.copies {
             let found = inspect_data(&*self.host, copy.node, copy.data.clone(), false).await?;
-            copy.expected.check(found).map_err(|fault| format!("the {} {fault}", copy.data))?;
+            copy.expected.check(found).map_err(|fault| anyhow!("the {} {fault}", copy.data))?;
         }
 
         let public_key = target.public_key.clone();
@@ -49,7 +50,7 @@ impl JobRunner {
         // Stopped tasks start again while the node compresses its copy.
         self.record(JobStep::Finishing { total_bytes: 0 }).await;
         let VolumeReport::Size(Some(total_bytes)) = self.next_result(&mut node, stored).await? else {
-            return Err("unexpected response from the source".into());
+            bail!("unexpected response from the source");
         };
         self.record(JobStep::Finishing { total_bytes }).await;
 
@@ -64,15 +65,16 @@ impl JobRunner {
         upload.finish().await?;
         let backups = storage.list(&folder).await?;
         if !backups.contains(&(name.clone(), total_bytes)) {
-            return Err("the target does not list the new backup with its size".into());
+            bail!("the target does not list the new backup with its size");
         }
         if is_scheduled {
             let pruned = self
                 .prune(&storage, stored, &name, backups.into_iter().map(|(name, _)| name).collect())
                 .await;
             // Credentials that cannot delete protect the backups, so this is no failure.
-            pruned
-                .unwrap_or_else(|reason| tracing::warn!(backup = %name, %reason, "old backups not deleted"));
+            if let Err(reason) = pruned {
+                tracing::warn!(backup = %name, reason = format!("{reason:#}"), "old backups not deleted");
+            }
         }
         Ok(JobStep::Finish { copied_at: stored.job.since })
     }
@@ -83,7 +85,7 @@ impl JobRunner {
         stored: &StoredJob,
         newest: &BackupName,
         backups: Vec<BackupName>,
-    ) -> Result<(), VolumeJobFailure> {
+    ) -> anyhow::Result<()> {
         // The labels can have changed since the start. Without them, nothing is deleted.
         let tables = self.host.local_tables();
         let policy = stored.copies.first().map(|copy| backup::policy_or_default(&tables, copy));
@@ -99,11 +101,7 @@ impl JobRunner {
         Ok(())
     }
 
-    pub(super) async fn restore(
-        &self,
-        stored: &StoredJob,
-        job: &RestoreJob,
-    ) -> Result<JobStep, VolumeJobFailure> {
+    pub(super) async fn restore(&self, stored: &StoredJob, job: &RestoreJob) -> anyhow::Result<JobStep> {
         let tables = self.host.local_tables();
         let storage =
             BackupStorage::open(&*self.host, &backup::target(&tables, &job.target)?.location).await?;
@@ -136,7 +134,7 @@ impl JobRunner {
                     self.follow(&mut node, VolumeReport::Ready, stored).await?;
                 }
                 VolumeReport::Ready => {}
-                _ => return Err("unexpected response from the source".into()),
+                _ => bail!("unexpected response from the source"),
             }
             self.record(JobStep::Finishing { total_bytes: 0 }).await;
         } else {

@@ -11,12 +11,12 @@ mod transfer;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use control::topic::EffectEvent;
-use control::volumes::{JobRefusal, JobStep, StoredJob};
+use control::volumes::{JobStep, StoredJob};
 use model::object::VolumeJobId;
 use model::object::volume_job::VolumeJobKind;
 use tokio::time::timeout;
-use volume_io::{BackupStorageError, NodeOrderError};
 
 use super::StepReporter;
 use crate::host::EffectHost;
@@ -28,11 +28,6 @@ const STOP_WAIT: Duration = Duration::from_secs(15 * 60);
 /// Maximum duration of a backup, after which it fails.
 const BACKUP_TIME_MAX: Duration = Duration::from_secs(48 * 3_600);
 
-model::message_error! {
-    /// Why a job has failed. The job stores this text for users.
-    struct VolumeJobFailure from JobRefusal, NodeOrderError, BackupStorageError;
-}
-
 pub(crate) struct JobRunner {
     pub host: Arc<dyn EffectHost>,
     pub steps: StepReporter,
@@ -41,15 +36,16 @@ pub(crate) struct JobRunner {
 
 impl JobRunner {
     pub async fn run(self, stored: StoredJob) {
-        let step = self.carry_out(&stored).await.unwrap_or_else(|failure| JobStep::Fail(failure.into()));
+        let step =
+            self.carry_out(&stored).await.unwrap_or_else(|failure| JobStep::Fail(format!("{failure:#}")));
         self.steps.report(EffectEvent::JobStep { id: self.id, step }).await;
     }
 
-    async fn carry_out(&self, stored: &StoredJob) -> Result<JobStep, VolumeJobFailure> {
+    async fn carry_out(&self, stored: &StoredJob) -> anyhow::Result<JobStep> {
         match &stored.job.kind {
             VolumeJobKind::Backup { target, mode, is_scheduled } => {
                 let backing_up = timeout(BACKUP_TIME_MAX, self.back_up(stored, target, *mode, *is_scheduled));
-                backing_up.await.map_err(|_| "the backup did not end within two days")?
+                backing_up.await.map_err(|_| anyhow!("the backup did not end within two days"))?
             }
             VolumeJobKind::Restore(job) => self.restore(stored, job).await,
             VolumeJobKind::Move | VolumeJobKind::Clone { .. } | VolumeJobKind::Standby => {
@@ -59,10 +55,10 @@ impl JobRunner {
     }
 
     /// Returns when no task uses the volumes.
-    async fn stop_tasks(&self) -> Result<(), VolumeJobFailure> {
+    async fn stop_tasks(&self) -> anyhow::Result<()> {
         timeout(STOP_WAIT, self.record(JobStep::Stop))
             .await
-            .map_err(|_| "the tasks did not stop in time".into())
+            .map_err(|_| anyhow!("the tasks did not stop in time"))
     }
 
     /// Returns when the step is stored. If the job must not continue, the control loop cancels this effect instead.

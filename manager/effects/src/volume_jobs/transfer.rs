@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use control::volumes::{JobStep, StoredJob};
 use model::object::volume_job::VolumeJobKind;
 use model::random::{Random, SystemRandom};
@@ -9,14 +10,14 @@ use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport, VolumeTr
 use tokio::time::{Instant, timeout, timeout_at};
 use volume_io::NodeOrder;
 
-use super::{JobRunner, PROGRESS_PERIOD, VolumeJobFailure};
+use super::{JobRunner, PROGRESS_PERIOD};
 
 /// How long the error of the source waits for an error of the target, which is often its cause.
 const CAUSE_WAIT: Duration = Duration::from_secs(1);
 
 impl JobRunner {
     /// Copies the volumes, and returns the last step of the job.
-    pub(super) async fn transfer(&self, stored: &StoredJob) -> Result<JobStep, VolumeJobFailure> {
+    pub(super) async fn transfer(&self, stored: &StoredJob) -> anyhow::Result<JobStep> {
         let ticket = SystemRandom.next_u64();
         let is_move = stored.job.kind == VolumeJobKind::Move;
         let on_target = stored.copies.iter().map(|copy| stored.on_target(copy));
@@ -46,7 +47,7 @@ impl JobRunner {
             let copied_at = self.host.now();
             source.proceed().await?;
             self.follow(&mut source, VolumeReport::Done, stored).await?;
-            Ok::<_, VolumeJobFailure>(copied_at)
+            anyhow::Ok(copied_at)
         };
         let copied_at = {
             // The target is silent until it has everything. `sending` limits this time.
@@ -57,17 +58,17 @@ impl JobRunner {
                     let wait = if sent.is_ok() { VOLUME_STALL_MAX } else { CAUSE_WAIT };
                     match (sent, timeout(wait, receiving).await) {
                         (Ok(copied_at), received) => {
-                            received.map_err(|_| "the target did not respond")??;
+                            received.map_err(|_| anyhow!("the target did not respond"))??;
                             Ok(copied_at)
                         }
-                        (Err(reason), Ok(Err(other))) => Err(format!("{reason}; {other}").into()),
+                        (Err(reason), Ok(Err(other))) => Err(anyhow!("{reason:#}; {other:#}")),
                         (Err(reason), Ok(Ok(())) | Err(_)) => Err(reason),
                     }
                 }
                 received = &mut receiving => match received {
                     Ok(()) => sending.await,
                     Err(reason) => match timeout(CAUSE_WAIT, sending).await {
-                        Ok(Err(other)) => Err(format!("{reason}; {other}").into()),
+                        Ok(Err(other)) => Err(anyhow!("{reason:#}; {other:#}")),
                         Ok(Ok(_)) | Err(_) => Err(reason.into()),
                     },
                 },
@@ -84,11 +85,11 @@ impl JobRunner {
         source: &mut NodeOrder,
         wanted: VolumeReport,
         stored: &StoredJob,
-    ) -> Result<(), VolumeJobFailure> {
+    ) -> anyhow::Result<()> {
         if self.next_result(source, stored).await? == wanted {
             Ok(())
         } else {
-            Err("unexpected response from the source".into())
+            Err(anyhow!("unexpected response from the source"))
         }
     }
 
@@ -97,14 +98,14 @@ impl JobRunner {
         &self,
         source: &mut NodeOrder,
         stored: &StoredJob,
-    ) -> Result<VolumeReport, VolumeJobFailure> {
+    ) -> anyhow::Result<VolumeReport> {
         let mut known_steps = 0;
         let mut changed_at = Instant::now();
         let mut recorded_at = None::<Instant>;
         let mut unrecorded = None;
         loop {
             let report = timeout_at(changed_at + VOLUME_STALL_MAX, source.next()).await;
-            match report.map_err(|_| "the transfer makes no progress")?? {
+            match report.map_err(|_| anyhow!("the transfer makes no progress"))?? {
                 VolumeReport::Progress { sent_bytes, total_bytes, steps } => {
                     let progress = JobStep::Progress { sent_bytes, total_bytes };
                     let is_due = recorded_at.is_none_or(|at| at.elapsed() >= PROGRESS_PERIOD / 2);

@@ -15,14 +15,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::error_chain::Report;
 use model::object::NodeId;
 use model::object::project_blobs::BlobDigest;
 use model::time::Monotonic;
 use system::blob::BlobFolder;
 use system::permits::PermitPool;
 use tokio::sync::Semaphore;
-use transport::blob_client::BlobAccessError;
 
 pub use self::serve::{BlobAccess, has_task_with_blob};
 
@@ -53,7 +51,7 @@ impl LocalBlobs {
     }
 
     /// Writes a blob and syncs it.
-    pub async fn store(self: &Arc<Self>, blob: Bytes) -> Result<BTreeSet<BlobDigest>, BlobAccessError> {
+    pub async fn store(self: &Arc<Self>, blob: Bytes) -> anyhow::Result<BTreeSet<BlobDigest>> {
         let digest = self.on_disk(move |blobs| blobs.folder.write(&blob)).await?;
         self.keep([digest].into()).await
     }
@@ -62,7 +60,7 @@ impl LocalBlobs {
     pub async fn keep(
         self: &Arc<Self>,
         mut digests: BTreeSet<BlobDigest>,
-    ) -> Result<BTreeSet<BlobDigest>, BlobAccessError> {
+    ) -> anyhow::Result<BTreeSet<BlobDigest>> {
         self.on_disk(move |blobs| {
             let mut unused_since = blobs.unused_since.lock().expect("no holder panics");
             unused_since.retain(|digest, _| !digests.contains(digest));
@@ -72,11 +70,11 @@ impl LocalBlobs {
         .await
     }
 
-    pub async fn list(self: &Arc<Self>) -> Result<BTreeSet<BlobDigest>, BlobAccessError> {
+    pub async fn list(self: &Arc<Self>) -> anyhow::Result<BTreeSet<BlobDigest>> {
         self.on_disk(|blobs| blobs.folder.list()).await
     }
 
-    pub async fn remove_incomplete(self: &Arc<Self>) -> Result<(), BlobAccessError> {
+    pub async fn remove_incomplete(self: &Arc<Self>) -> anyhow::Result<()> {
         self.on_disk(|blobs| blobs.folder.remove_incomplete()).await
     }
 
@@ -85,7 +83,7 @@ impl LocalBlobs {
         self: &Arc<Self>,
         needed: BTreeSet<BlobDigest>,
         now: Monotonic,
-    ) -> Result<(), BlobAccessError> {
+    ) -> anyhow::Result<()> {
         self.on_disk(move |blobs| {
             let mut unused_since = blobs.unused_since.lock().expect("no holder panics");
             let unused = &blobs.folder.list()? - &needed;
@@ -104,12 +102,9 @@ impl LocalBlobs {
     async fn on_disk<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
-    ) -> Result<T, BlobAccessError> {
+    ) -> anyhow::Result<T> {
         let blobs = self.clone();
-        let result = tokio::task::spawn_blocking(move || work(&blobs)).await;
-        result
-            .unwrap_or_else(|error| Err(io::Error::other(error)))
-            .map_err(|error| Report(&error).to_string().into())
+        Ok(tokio::task::spawn_blocking(move || work(&blobs)).await??)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anyhow::{Context, anyhow};
 use futures_util::future::BoxFuture;
 use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, referenced_blobs};
 use model::object::{NodeId, PayloadKind};
@@ -10,7 +11,6 @@ use store::Tables;
 use system::frame::{MessageError, expect_message, read_frame, write_frame, write_message};
 use tracing::warn;
 use transport::TransportStream;
-use transport::blob_client::BlobAccessError;
 
 use super::LocalBlobs;
 use crate::dispatch::payloads;
@@ -49,7 +49,7 @@ impl LocalBlobs {
         };
         let stored = match request {
             _ if !is_permitted => {
-                Err("the node is not a manager, and none of its tasks needs these files".into())
+                Err(anyhow!("the node is not a manager, and none of its tasks needs these files"))
             }
             BlobRequest::Keep { digests } => self.keep(digests).await,
             BlobRequest::Store => {
@@ -69,17 +69,19 @@ impl LocalBlobs {
         };
         let response = match stored {
             Ok(digests) => BlobResponse::Stored { digests },
-            Err(reason) => BlobResponse::Failed { reason: reason.into() },
+            Err(reason) => BlobResponse::Failed { reason: format!("{reason:#}") },
         };
         write_message(&mut stream.send, &response).await
     }
 
-    async fn read(self: &Arc<Self>, digest: BlobDigest) -> Result<Vec<u8>, BlobAccessError> {
+    async fn read(self: &Arc<Self>, digest: BlobDigest) -> anyhow::Result<Vec<u8>> {
         let read = self.on_disk(move |blobs| {
             blobs.folder.contains(&digest).then(|| blobs.folder.read(&digest)).transpose()
         });
-        let blob = read.await.inspect_err(|error| warn!(%error, "could not read large project files"))?;
-        blob.ok_or_else(|| "a manager does not have the files".into())
+        let blob = read
+            .await
+            .inspect_err(|error| warn!(error = format!("{error:#}"), "could not read large project files"))?;
+        blob.context("a manager does not have the files")
     }
 }
 
@@ -121,7 +123,7 @@ mod tests {
             assert_eq!(stored.ok(), is_manager.then(|| [sha256(blob.as_bytes())].into()));
         }
         let keep = BlobRequest::Keep { digests: [sha256(b"own"), sha256(b"forged")].into() };
-        assert_eq!(request_blobs(open(true), &keep, None).await, Ok([sha256(b"own")].into()));
+        assert_eq!(request_blobs(open(true), &keep, None).await.unwrap(), [sha256(b"own")].into());
         assert!(request_blobs(open(false), &keep, None).await.is_err());
         for (blob, is_manager, is_sent) in
             [("own", false, true), ("other", false, false), ("other", true, true)]

@@ -30,7 +30,7 @@ use super::affected::AffectedPart;
 use super::batches::batches;
 use super::payloads::{self, ProviderQuery};
 use super::{attached, mesh};
-use crate::secret_driver::WithheldSecret;
+use crate::secret_driver::withheld_reason;
 
 /// Maximum number of secrets for which a node receives the reason why their provider has not returned the value. The
 /// node shows the reason in the status of the waiting tasks.
@@ -235,7 +235,7 @@ impl SentAssignments {
     }
 
     /// Stores the response of a secret provider. The next update sends it to the node.
-    pub fn provider_responded(&mut self, key: PayloadKey, answer: Result<SensitiveBytes, WithheldSecret>) {
+    pub fn provider_responded(&mut self, key: PayloadKey, answer: anyhow::Result<SensitiveBytes>) {
         if self.payloads.contains(&key) {
             return;
         }
@@ -244,7 +244,7 @@ impl SentAssignments {
                 self.provider_errors.remove(&key);
                 self.provided.insert(key, value);
             }
-            Err(why) => drop(self.provider_errors.insert(key, why.into())),
+            Err(why) => drop(self.provider_errors.insert(key, withheld_reason(&why))),
         }
     }
 

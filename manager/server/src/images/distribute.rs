@@ -177,7 +177,7 @@ impl ImageDistributor {
             senders::spec_with_image(&tables, from, &request.image).and_then(|task| task.image_content);
         let failure = match engines::find(nodes, &request.image, stored, &self.contents).await {
             Ok(found) => self.provide(nodes, from, request, &found, stream).await?,
-            Err(error) => Some(error.to_string()),
+            Err(error) => Some(format!("{error:#}")),
         };
         if let Some(reason) = failure {
             write_message(&mut stream.send, &ImageResponse::Unavailable { reason }).await?;

@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anyhow::bail;
+use api::image_content;
 use api::node_engine::{self, NodeEngineError};
-use api::{ImageLookupError, image_content};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hyper::{Method, StatusCode};
@@ -46,7 +47,7 @@ pub async fn find(
     image: &str,
     stored: Option<ImageContent>,
     cache: &ContentCache,
-) -> Result<FoundImage, ImageLookupError> {
+) -> anyhow::Result<FoundImage> {
     let tables = nodes.tables();
     let others = tables.managers().filter(|node| node.status.state != NodeState::Down).map(|node| node.id);
     let others = others.filter(|id| *id != nodes.me());
@@ -61,7 +62,7 @@ pub async fn find(
     let content = match (stored, found.first()) {
         (Some(content), _) => content,
         (None, Some((manager, image))) => content_of(nodes, *manager, image, cache).await?,
-        (None, None) => return Err("no manager has this image".into()),
+        (None, None) => bail!("no manager has this image"),
     };
     let (os, architecture) = match found.first() {
         Some((_, image)) => (image.os.clone(), image.architecture.clone()),
@@ -76,7 +77,7 @@ async fn content_of(
     manager: NodeId,
     image: &EngineImage,
     cache: &ContentCache,
-) -> Result<ImageContent, ImageLookupError> {
+) -> anyhow::Result<ImageContent> {
     // Many nodes can request the same image at the same time. The lock ensures that it is read only once.
     let mut cache = cache.lock().await;
     if let Some(content) = cache.get(&image.id) {

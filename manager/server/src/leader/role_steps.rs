@@ -3,8 +3,10 @@
 
 use std::future::pending;
 
+use anyhow::anyhow;
 use control::roles::steps::RoleStep;
 use control::topic::PlannedRoleStep;
+use model::error_chain::Report;
 use model::limits::ROLE_STEP_WAIT;
 use raft::RaftHandle;
 use system::shutdown::BackgroundTasks;
@@ -12,11 +14,6 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use super::writer::TermWriter;
-
-model::message_error! {
-    /// Why a change of the Raft group has failed.
-    struct RoleStepError;
-}
 
 pub(super) struct RoleStepRunner {
     raft: RaftHandle,
@@ -39,12 +36,12 @@ impl RoleStepRunner {
             let name = format!("{:?}", planned.step);
             let carry_out = tokio::time::timeout(ROLE_STEP_WAIT, carry_out(&raft, &writer, planned));
             let result = tokio::select! {
-                result = carry_out => result.unwrap_or_else(|_| Err("timed out".into())),
-                () = token.cancelled() => Err("this manager is no longer the leader".into()),
+                result = carry_out => result.unwrap_or_else(|_| Err(anyhow!("timed out"))),
+                () = token.cancelled() => Err(anyhow!("this manager is no longer the leader")),
             };
             match &result {
                 Ok(()) => info!(step = name, "role step completed"),
-                Err(reason) => warn!(step = name, %reason, "role step failed"),
+                Err(reason) => warn!(step = name, reason = %Report(&**reason), "role step failed"),
             }
             result.is_ok()
         }));
@@ -68,11 +65,7 @@ impl RoleStepRunner {
     }
 }
 
-async fn carry_out(
-    raft: &RaftHandle,
-    writer: &TermWriter,
-    planned: PlannedRoleStep,
-) -> Result<(), RoleStepError> {
+async fn carry_out(raft: &RaftHandle, writer: &TermWriter, planned: PlannedRoleStep) -> anyhow::Result<()> {
     let changed = match planned.step {
         RoleStep::Admit { .. } | RoleStep::Dismiss { .. } => Ok(()),
         RoleStep::UpdateAddress { raft_id, addr, .. } => raft.update_address(raft_id, &addr).await,
@@ -81,9 +74,9 @@ async fn carry_out(
         RoleStep::Remove { raft_id } => raft.remove(raft_id).await,
         RoleStep::TransferLeadership { to } => raft.transfer_leadership(to).await,
     };
-    changed.map_err(|error| error.to_string())?;
+    changed?;
     if !planned.changes.is_empty() {
-        writer.write(planned.changes).await.map_err(|error| error.to_string())?;
+        writer.write(planned.changes).await?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use api::{BlobCopies, ClusterControl, needed_blobs};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -17,7 +18,7 @@ use model::wire::blobs::{BLOB_DIGESTS_MAX, BlobRequest};
 use store::{AppliedChange, FeedError};
 use system::frame::MessageError;
 use tracing::warn;
-use transport::blob_client::{BlobAccessError, fetch_blob, request_blobs};
+use transport::blob_client::{fetch_blob, request_blobs};
 use transport::{PeerIdentity, StreamKind, TransportStream};
 
 use super::ManagerHandle;
@@ -50,7 +51,7 @@ impl ManagerHandle {
     }
 
     /// Sends a blob to all voters, and returns as soon as a majority has stored it.
-    pub(super) async fn store_on_majority(&self, blob: Bytes) -> Result<BlobDigest, BlobAccessError> {
+    pub(super) async fn store_on_majority(&self, blob: Bytes) -> anyhow::Result<BlobDigest> {
         let digest = sha256(&blob);
         let blob = &blob;
         let mut copies = BlobCopies { voters: self.voters(), ..BlobCopies::default() };
@@ -67,13 +68,13 @@ impl ManagerHandle {
         while let Some((node, stored)) = requests.next().await {
             match stored {
                 Ok(stored) => copies.stored.entry(node).or_default().extend(stored),
-                Err(reason) => reasons.push(format!("manager {node}: {reason}")),
+                Err(reason) => reasons.push(format!("manager {node}: {reason:#}")),
             }
             if copies.has_majority(&digest) {
                 return Ok(digest);
             }
         }
-        Err(reasons.join("; ").into())
+        Err(anyhow!(reasons.join("; ")))
     }
 
     pub(super) async fn keep_on_all(&self, digests: &BTreeSet<BlobDigest>) -> BlobCopies {
@@ -99,7 +100,7 @@ impl ManagerHandle {
     }
 
     /// Copies the blobs that this manager lacks from other managers. The error is the reason for one of the failures.
-    pub(super) async fn fetch_missing(&self, needed: &BTreeSet<BlobDigest>) -> Result<(), BlobAccessError> {
+    pub(super) async fn fetch_missing(&self, needed: &BTreeSet<BlobDigest>) -> anyhow::Result<()> {
         let missing = needed - &self.blobs.list().await?;
         let copies = self.keep_on_all(&missing).await;
         let mut managers = self.members();
@@ -109,7 +110,7 @@ impl ManagerHandle {
         let mut result = Ok(());
         for digest in missing {
             if !copies.stored.values().any(|stored| stored.contains(&digest)) {
-                result = Err("no reachable manager has the files".into());
+                result = Err(anyhow!("no reachable manager has the files"));
                 continue;
             }
             match fetch_blob(&mut managers, |node| self.open_blobs(node), digest).await {
@@ -123,7 +124,7 @@ impl ManagerHandle {
     /// Fetches missing blobs and deletes unused ones, whenever a config changes and at a fixed interval.
     pub(super) async fn follow_blobs(self) {
         if let Err(error) = self.blobs.remove_incomplete().await {
-            warn!(%error, "could not delete incomplete project files");
+            warn!(error = format!("{error:#}"), "could not delete incomplete project files");
         }
         let mut pause = CHECK_PAUSE_MIN;
         loop {
@@ -131,7 +132,10 @@ impl ManagerHandle {
             let checked = self.check_blobs().await;
             tokio::time::sleep(pause).await;
             if let Err(error) = checked {
-                warn!(%error, "could not update the large project files of this manager");
+                warn!(
+                    error = format!("{error:#}"),
+                    "could not update the large project files of this manager"
+                );
                 pause = CHECK_PAUSE_MAX.min(2 * pause);
             } else {
                 pause = CHECK_PAUSE_MIN;
@@ -140,13 +144,13 @@ impl ManagerHandle {
         }
     }
 
-    async fn check_blobs(&self) -> Result<(), BlobAccessError> {
+    async fn check_blobs(&self) -> anyhow::Result<()> {
         // An outdated state may lack the config of a blob, so nothing is deleted without a leader.
         let is_current = !self.blobs.list().await?.is_empty() && self.forward.catch_up().await.is_ok();
         let tables = self.local_tables();
         let now = self.forward.clock.monotonic();
         let needed = tokio::task::spawn_blocking(move || needed_blobs(&tables));
-        let needed = needed.await.map_err(|error| error.to_string())?;
+        let needed = needed.await?;
         if is_current {
             self.blobs.remove_unused(needed.clone(), now).await?;
         }
@@ -167,9 +171,9 @@ impl ManagerHandle {
         }
     }
 
-    async fn open_blobs(&self, node: NodeId) -> Result<TransportStream, BlobAccessError> {
+    async fn open_blobs(&self, node: NodeId) -> anyhow::Result<TransportStream> {
         if !self.reachable(node) {
-            return Err("the manager is unreachable".into());
+            bail!("the manager is unreachable");
         }
         Ok(self.open_node(node, StreamKind::Blob).await?)
     }

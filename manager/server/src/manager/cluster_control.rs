@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use anyhow::anyhow;
 use api::audit::select::AuditFilter;
 use api::{ApiError, BlobCopies, ClusterControl, ControlError, LogsError};
 use bytes::Bytes;
@@ -28,8 +29,6 @@ use model::time::Timestamp;
 use model::wire::logs::LogRequest;
 use store::{ClusterStore, ProposedChange, RaftLeaderTerm, Tables};
 use system::frame::write_message;
-use transport::blob_client::BlobAccessError;
-use transport::external_ca::SigningFailure;
 use transport::{OpenStreamError, StreamKind, TransportStream};
 use volume_io::VolumeNodes;
 
@@ -163,7 +162,7 @@ impl ClusterControl for ManagerHandle {
         Box::new(self.images.permit_fetch(node, image))
     }
 
-    fn store_blob(&self, blob: Bytes) -> BoxFuture<'_, Result<BlobDigest, BlobAccessError>> {
+    fn store_blob(&self, blob: Bytes) -> BoxFuture<'_, anyhow::Result<BlobDigest>> {
         Box::pin(self.store_on_majority(blob))
     }
 
@@ -184,20 +183,17 @@ impl ClusterControl for ManagerHandle {
         &'a self,
         external: Vec<&'a ExternalAuthority>,
         root_pem: &'a str,
-    ) -> BoxFuture<'a, Result<(), SigningFailure>> {
+    ) -> BoxFuture<'a, anyhow::Result<()>> {
         Box::pin(async move {
-            let text = |error: &dyn std::error::Error| SigningFailure(Report(error).to_string());
             let identity = self.identity.borrow().clone();
-            let key = NodeKey::generate().map_err(|error| text(&error))?;
-            let csr = key.signing_request().map_err(|error| text(&error))?;
+            let key = NodeKey::generate()?;
+            let csr = key.signing_request()?;
             // To test the external CAs, request a certificate with the identity of this node. Nobody can use this
             // certificate, because its new key is discarded.
             let subject =
                 CertificateSubject { node: identity.node, cluster: identity.cluster, role: identity.role };
-            sign::request_external(&self.identity, &external, root_pem, subject, &csr)
-                .await
-                .map(drop)
-                .map_err(|error| text(&error))
+            sign::request_external(&self.identity, &external, root_pem, subject, &csr).await?;
+            Ok(())
         })
     }
 
@@ -249,7 +245,7 @@ impl ClusterControl for ManagerHandle {
                         self.gossip.member(id).ok_or_else(|| "gossip does not know the node".to_owned());
                     let answer = match member {
                         Ok(member) => self.forward.audit_of(member.id.peer(), selection).await,
-                        Err(reason) => Err(reason.into()),
+                        Err(reason) => Err(anyhow!(reason)),
                     };
                     match answer {
                         Ok(mut answer) => {
@@ -259,7 +255,7 @@ impl ClusterControl for ManagerHandle {
                             answer
                         }
                         Err(reason) => AuditAnswer {
-                            missing: vec![format!("cannot read the audit log of manager {id}: {reason}")],
+                            missing: vec![format!("cannot read the audit log of manager {id}: {reason:#}")],
                             ..AuditAnswer::default()
                         },
                     }

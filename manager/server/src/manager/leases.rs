@@ -19,7 +19,7 @@ impl ManagerHandle {
             let request = expect_message(&mut stream.recv, LEASE_MESSAGE_BYTES_MAX).await?;
             let response = match self.grant_lease(node, request).await {
                 Ok(()) => LeaseResponse::Granted,
-                Err(reason) => LeaseResponse::Refused { reason: reason.into() },
+                Err(reason) => LeaseResponse::Refused { reason: reason.to_string() },
             };
             write_message(&mut stream.send, &response).await
         };
@@ -30,7 +30,7 @@ impl ManagerHandle {
         let raft = &self.forward.raft;
         let store = &self.forward.store;
         // A leader that was replaced without noticing must not extend a lease.
-        let version = raft.read_index().await.map_err(|_| "the managers have no leader")?;
+        let version = raft.read_index().await.map_err(|_| LeaseRefusal::NoLeader)?;
         store.feed().wait_for(version).await;
         let term = raft.watch_leadership().borrow().term;
         let now = self.forward.clock.monotonic();

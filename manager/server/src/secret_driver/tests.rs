@@ -124,7 +124,9 @@ async fn values_are_requested_once_and_drivers_do_not_block_each_other() {
             let (key, answer) = answered.recv().await.expect("the value is requested");
             received.insert(
                 key,
-                answer.map_err(String::from).map(|value| String::from_utf8(value.reveal().to_vec()).unwrap()),
+                answer
+                    .map_err(|error| withheld_reason(&error))
+                    .map(|value| String::from_utf8(value.reveal().to_vec()).unwrap()),
             );
         }
         assert_eq!((&received[&key(1)], &received[&key(2)]), (&Ok("one".into()), &Ok("two".into())));
@@ -145,7 +147,9 @@ async fn values_are_requested_once_and_drivers_do_not_block_each_other() {
             let (key, answer) = answered.recv().await.expect("the value is requested again");
             received.insert(
                 key,
-                answer.map_err(String::from).map(|value| String::from_utf8(value.reveal().to_vec()).unwrap()),
+                answer
+                    .map_err(|error| withheld_reason(&error))
+                    .map(|value| String::from_utf8(value.reveal().to_vec()).unwrap()),
             );
         }
         assert_eq!((&received[&key(3)], count.load(Ordering::Relaxed)), (&Ok("late".into()), 2));

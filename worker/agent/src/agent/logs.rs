@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
+use anyhow::anyhow;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, FuturesUnordered, StreamExt};
 use model::limits::LOG_MESSAGE_BYTES_MAX;
@@ -14,7 +15,6 @@ use model::object::{TaskId, TaskState};
 use model::time::Timestamp;
 use model::wire::logs::{LogLine, LogMessage, LogRequest};
 use system::frame::{MessageError, read_message, write_message};
-use system::process_tasks::ReadLogError;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::debug;
 use transport::TransportStream;
@@ -114,16 +114,16 @@ pub(crate) fn of_task(
     agent: AgentHandle,
     task: TaskId,
     request: LogRequest,
-) -> BoxStream<'static, Result<LogLine, ReadLogError>> {
+) -> BoxStream<'static, anyhow::Result<LogLine>> {
     let first = async move { first_event(&agent, task, &request).await };
     let lines = stream::once(first).flat_map(|event| match event {
         NextLogEvent::Line(line, lines) => {
-            let rest = lines.map(|line| line.map_err(|error| error.to_string()));
+            let rest = lines.map(|line| line.map_err(anyhow::Error::from));
             stream::iter([Ok(line)]).chain(rest).boxed()
         }
-        NextLogEvent::Ended(error) => stream::iter(error.map(Err)).boxed(),
+        NextLogEvent::Ended(error) => stream::iter(error.map(|reason| Err(anyhow!(reason)))).boxed(),
     });
-    lines.map(|line| line.map_err(ReadLogError)).boxed()
+    lines.boxed()
 }
 
 async fn first_event(agent: &AgentHandle, task: TaskId, request: &LogRequest) -> NextLogEvent {

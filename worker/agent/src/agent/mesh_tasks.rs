@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use anyhow::{Context, anyhow};
 use model::limits::LOOK_TIME_MAX;
 use model::object::ports::PublishMode;
 use model::object::{TaskId, TaskState};
 use model::wire::http::HttpTable;
 use traffic::names::DnsClient;
-use traffic::orders::{AddressLookupError, LocalTask};
+use traffic::orders::LocalTask;
 use traffic::task_port::TaskAddresses;
 
 use super::AgentHandle;
@@ -55,12 +56,11 @@ impl AgentHandle {
     }
 
     /// Asks the runtime of a task for the task's addresses, and stores them in its entry.
-    pub(crate) async fn find_addresses(&self, task: TaskId) -> Result<TaskAddresses, AddressLookupError> {
-        let runtime = self.runtime_of(task).ok_or("the task's node has no runtime for this kind of task")?;
+    pub(crate) async fn find_addresses(&self, task: TaskId) -> anyhow::Result<TaskAddresses> {
+        let runtime =
+            self.runtime_of(task).context("the task's node has no runtime for this kind of task")?;
         let addresses = tokio::time::timeout(LOOK_TIME_MAX, runtime.addresses(task)).await;
-        let addresses = addresses
-            .map_err(|_| "the runtime of the task does not respond")?
-            .map_err(|error| error.to_string())?;
+        let addresses = addresses.map_err(|_| anyhow!("the runtime of the task does not respond"))??;
         self.shared.with_entry(task, |entry| entry.addresses.clone_from(&addresses));
         Ok(addresses)
     }

@@ -8,8 +8,7 @@ use model::object::TaskId;
 use model::object::service::RuntimeKind;
 use model::wire::logs::{LogLine, LogRequest};
 use system::process_tasks::{
-    CommandSession, ProcessTask, ProcessTaskError, ProcessTasks, ReadLogError, TaskCommand, TaskProcess,
-    TaskUsage,
+    CommandSession, ProcessTask, ProcessTaskError, ProcessTasks, TaskCommand, TaskProcess, TaskUsage,
 };
 
 use super::AgentHandle;
@@ -79,7 +78,7 @@ impl ProcessTasks for AgentHandle {
         self.with_process_runtime(task, async move |runtime| runtime.send_signal(task, &signal).await).boxed()
     }
 
-    fn logs(&self, task: TaskId, request: LogRequest) -> BoxStream<'static, Result<LogLine, ReadLogError>> {
+    fn logs(&self, task: TaskId, request: LogRequest) -> BoxStream<'static, anyhow::Result<LogLine>> {
         super::logs::of_task(self.clone(), task, request)
     }
 }

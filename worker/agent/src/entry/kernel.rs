@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::Context;
 use model::object::cidr::to_number;
 use serde::Deserialize;
 use tokio::process::Command;
@@ -12,7 +13,7 @@ use tracing::debug;
 
 use super::{ADDRESS_LIFETIME, EntryNetwork, EntryQuery, InterfaceAddress, NetworkResult, neighbours};
 use crate::machine::nft;
-use crate::machine::program::{self, NetworkSetupError};
+use crate::machine::program;
 
 pub struct KernelNetwork {
     /// The metric that marks the addresses of this node, also for its next daemon. It has no other effect, because the
@@ -46,7 +47,7 @@ impl EntryNetwork for KernelNetwork {
     fn addresses(&self) -> NetworkResult<'_, Vec<InterfaceAddress>> {
         Box::pin(async move {
             let listed: Vec<ListedInterface> = serde_json::from_str(&ip("-json address show".into()).await?)
-                .map_err(|error| format!("unexpected output of `ip address`: {error}"))?;
+                .context("unexpected output of `ip address`")?;
             let pairs = listed.iter().flat_map(|link| link.addr_info.iter().map(move |found| (link, found)));
             let addresses = pairs.filter_map(|(link, found)| {
                 Some(InterfaceAddress {
@@ -68,14 +69,14 @@ impl EntryNetwork for KernelNetwork {
     ) -> NetworkResult<'a, bool> {
         Box::pin(async move {
             let responds = neighbours::responds(interface, address, query).await;
-            responds.map_err(|error| format!("cannot send a query on {interface}: {error}").into())
+            responds.with_context(|| format!("cannot send a query on {interface}"))
         })
     }
 
     fn wait_for_request<'a>(&'a self, interface: &'a str, address: IpAddr) -> NetworkResult<'a, ()> {
         Box::pin(async move {
             let received = neighbours::wait_for_request(interface, address).await;
-            received.map_err(|error| format!("cannot receive queries on {interface}: {error}").into())
+            received.with_context(|| format!("cannot receive queries on {interface}"))
         })
     }
 
@@ -88,7 +89,7 @@ impl EntryNetwork for KernelNetwork {
             ip(format!("address replace {host} dev {interface} metric {} {options} {at_once}", self.mark))
                 .await?;
             let announced = neighbours::announce(interface, address).await;
-            announced.map_err(|error| format!("cannot announce it on {interface}: {error}").into())
+            announced.with_context(|| format!("cannot announce it on {interface}"))
         })
     }
 
@@ -102,7 +103,7 @@ impl EntryNetwork for KernelNetwork {
             let table = format!("swarm_entry_{:x}", to_number(address));
             let delete = nft::delete_table("inet", &table);
             if let Err(error) = nft::apply(&(delete.clone() + &closing_rules(&table, address))).await {
-                debug!(%address, %error, "cannot hold back new connections");
+                debug!(%address, error = format!("{error:#}"), "cannot hold back new connections");
             }
             sleep(closing_time).await;
             let removed = ip(format!("address delete {} dev {interface}", host_range(address))).await;
@@ -134,7 +135,7 @@ fn host_range(address: IpAddr) -> String {
 }
 
 /// Runs `ip`. Splitting the arguments at spaces is safe, because names of interfaces contain none.
-async fn ip(arguments: String) -> Result<String, NetworkSetupError> {
+async fn ip(arguments: String) -> anyhow::Result<String> {
     program::run(Command::new("ip").args(arguments.split_whitespace()).kill_on_drop(true), "iproute2", "")
         .await
 }

@@ -29,7 +29,6 @@ use tracing::{debug, info};
 pub use self::kernel::KernelNetwork;
 pub use self::step::InterfaceAddress;
 use self::step::{EntryDuty, EntryStep};
-use crate::machine::program::NetworkSetupError;
 use crate::session::SessionState;
 
 /// Time after which the kernel removes an address. It exceeds the time for which the leader waits for a restarting daemon.
@@ -43,7 +42,7 @@ const STANDBY_PERIOD: Duration = Duration::from_secs(10);
 const TAKE_PAUSE: Duration = Duration::from_millis(50);
 const QUICK_ATTEMPTS_MAX: u32 = 100;
 
-pub type NetworkResult<'a, T> = BoxFuture<'a, Result<T, NetworkSetupError>>;
+pub type NetworkResult<'a, T> = BoxFuture<'a, anyhow::Result<T>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum EntryQuery {
@@ -202,8 +201,8 @@ async fn apply(network: &dyn EntryNetwork, order: &EntryOrder) -> EntryReport {
     let present = match network.addresses().await {
         Ok(present) => present,
         Err(error) => {
-            debug!(%error, "cannot list the addresses of this machine");
-            return assigned().map(|address| (address, Failed(error.to_string()))).collect();
+            debug!(error = format!("{error:#}"), "cannot list the addresses of this machine");
+            return assigned().map(|address| (address, Failed(format!("{error:#}")))).collect();
         }
     };
     let held = present.iter().filter(|found| found.is_entry).map(|found| found.address);
@@ -212,7 +211,7 @@ async fn apply(network: &dyn EntryNetwork, order: &EntryOrder) -> EntryReport {
         let step = step::next(address, &present, if is_removed { EntryDuty::Release } else { order.duty });
         async move {
             let result = take_step(network, address, step, order.closing_time).await;
-            (address, result.unwrap_or_else(|error| Failed(error.to_string())))
+            (address, result.unwrap_or_else(|error| Failed(format!("{error:#}"))))
         }
     });
     join_all(steps).await.into_iter().collect()
@@ -223,7 +222,7 @@ async fn take_step(
     address: IpAddr,
     step: EntryStep<'_>,
     closing_time: Duration,
-) -> Result<EntryAddressState, NetworkSetupError> {
+) -> anyhow::Result<EntryAddressState> {
     match step {
         EntryStep::Report(state) => Ok(state),
         EntryStep::Release(interface) => {

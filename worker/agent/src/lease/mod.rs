@@ -5,13 +5,12 @@
 
 pub mod guard;
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use futures_util::future::join_all;
-use model::error_chain::Report;
 use model::object::TaskId;
 use model::wire::lease::{
     LEASE_MESSAGE_BYTES_MAX, LEASE_REQUEST_WAIT, LEASE_TIME, LeaseAction, LeaseRequest, LeaseResponse,
@@ -26,11 +25,6 @@ use self::guard::{LeaseFile, uptime};
 /// Pause between two renewals, and between two requests of a task that waits for its lease.
 pub(crate) const RENEWAL_PAUSE: Duration = Duration::from_secs(2);
 
-model::message_error! {
-    /// Why a task could not acquire, renew or release the lease of its data.
-    pub(crate) struct LeaseRequestError;
-}
-
 pub struct Leases {
     /// Folder with one file for each lease.
     pub folder: PathBuf,
@@ -41,16 +35,16 @@ pub struct Leases {
 
 impl Leases {
     /// Gets the lease of a task that is about to start. `group` is the result of `TaskRuntime::process_group`.
-    pub(crate) async fn acquire(&self, task: TaskId, group: &str) -> Result<(), LeaseRequestError> {
+    pub(crate) async fn acquire(&self, task: TaskId, group: &str) -> anyhow::Result<()> {
         let write = async {
             let end = uptime()? + LEASE_TIME;
             self.request(task, LeaseAction::Acquire).await?;
             std::fs::create_dir_all(&self.folder)?;
             let file = self.file(task);
             file.create(end, group)?;
-            file.start_guard()
+            anyhow::Ok(file.start_guard()?)
         };
-        write.await.map_err(|error| format!("waiting for the lease of its data: {error}").into())
+        write.await.context("waiting for the lease of its data")
     }
 
     /// Lets another task start at once. The task must have ended.
@@ -82,11 +76,11 @@ impl Leases {
             return self.file(task).remove_if_unguarded();
         }
         if let Err(error) = self.renew(task).await {
-            warn!(task.id = %task, %error, "lease not renewed");
+            warn!(task.id = %task, error = format!("{error:#}"), "lease not renewed");
         }
     }
 
-    async fn renew(&self, task: TaskId) -> io::Result<()> {
+    async fn renew(&self, task: TaskId) -> anyhow::Result<()> {
         let file = self.file(task);
         let end = uptime()? + LEASE_TIME;
         file.start_guard()?;
@@ -97,22 +91,21 @@ impl Leases {
         Ok(())
     }
 
-    async fn request(&self, task: TaskId, action: LeaseAction) -> io::Result<()> {
+    async fn request(&self, task: TaskId, action: LeaseAction) -> anyhow::Result<()> {
         let exchange = async {
-            let leader = (self.leader)().ok_or("the node has no connection to the leader")?;
-            let opened = (self.open)(leader, StreamKind::Lease).await;
-            let mut stream = opened.map_err(|error| Report(&error).to_string())?;
+            let leader = (self.leader)().context("the node has no connection to the leader")?;
+            let mut stream = (self.open)(leader, StreamKind::Lease).await?;
             let response = async {
                 write_message(&mut stream.send, &LeaseRequest { task, action }).await?;
                 expect_message(&mut stream.recv, LEASE_MESSAGE_BYTES_MAX).await
             };
-            match response.await.map_err(|error| Report(&error).to_string())? {
+            match response.await? {
                 LeaseResponse::Granted => Ok(()),
-                LeaseResponse::Refused { reason } => Err(LeaseRequestError(reason)),
+                LeaseResponse::Refused { reason } => Err(anyhow!(reason)),
             }
         };
         let result = timeout(LEASE_REQUEST_WAIT, exchange).await;
-        result.unwrap_or_else(|_| Err("the leader does not respond".into())).map_err(io::Error::other)
+        result.unwrap_or_else(|_| Err(anyhow!("the leader does not respond")))
     }
 
     fn file(&self, task: TaskId) -> LeaseFile {

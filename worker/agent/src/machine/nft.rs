@@ -2,7 +2,7 @@
 
 use tokio::process::Command;
 
-use super::program::{self, NetworkSetupError};
+use super::program;
 
 /// Returns a script that deletes a table if it exists.
 pub fn delete_table(family: &str, table: &str) -> String {
@@ -11,6 +11,6 @@ pub fn delete_table(family: &str, table: &str) -> String {
 }
 
 /// Applies all rules of the script, or none of them after an error. The error text is shown to users.
-pub async fn apply(script: &str) -> Result<(), NetworkSetupError> {
+pub async fn apply(script: &str) -> anyhow::Result<()> {
     program::run(Command::new("nft").args(["-f", "-"]).kill_on_drop(true), "nftables", script).await.map(drop)
 }

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::process::Stdio;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail};
 use model::object::node::{NodeProblem, NodeProblemKind};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -16,11 +17,6 @@ const PROGRAM_TIME_MAX: Duration = Duration::from_secs(10);
 const NETWORK_PROGRAMS: [(&str, &str); 3] =
     [("nft", "nftables"), ("ip", "iproute2"), ("nsenter", "util-linux")];
 
-model::message_error! {
-    /// Why the links, routes, rules or listeners of this node could not be set up or inspected.
-    pub struct NetworkSetupError;
-}
-
 /// Returns the problem if a program that cluster networks need is in none of the folders of `path`.
 pub fn missing_network_programs(path: &OsStr) -> Option<NodeProblem> {
     let is_missing = |name: &str| !std::env::split_paths(path).any(|folder| folder.join(name).is_file());
@@ -32,7 +28,7 @@ pub fn missing_network_programs(path: &OsStr) -> Option<NodeProblem> {
 
 /// Runs a program of the Debian package `package` with this input, and returns its output. The error text is shown to
 /// users.
-pub async fn run(command: &mut Command, package: &str, input: &str) -> Result<String, NetworkSetupError> {
+pub async fn run(command: &mut Command, package: &str, input: &str) -> anyhow::Result<String> {
     let name = command.as_std().get_program().to_string_lossy().into_owned();
     let run = async {
         let mut child =
@@ -43,11 +39,11 @@ pub async fn run(command: &mut Command, package: &str, input: &str) -> Result<St
         child.wait_with_output().await
     };
     let output = match timeout(PROGRAM_TIME_MAX, run).await {
-        Err(_) => return Err(format!("{name} timed out").into()),
+        Err(_) => bail!("{name} timed out"),
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => {
-            return Err(format!("{name} is not installed. Install the package {package}").into());
+            bail!("{name} is not installed. Install the package {package}");
         }
-        Ok(Err(error)) => return Err(format!("{name}: {error}").into()),
+        Ok(Err(error)) => return Err(error).context(name),
         Ok(Ok(output)) => output,
     };
     if output.status.success() {
@@ -55,7 +51,7 @@ pub async fn run(command: &mut Command, package: &str, input: &str) -> Result<St
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
     let reason = stderr.lines().find(|line| !line.trim().is_empty()).unwrap_or("unknown error");
-    Err(format!("{name}: {}", reason.trim()).into())
+    Err(anyhow!("{name}: {}", reason.trim()))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use model::object::cidr::Cidr;
 use model::object::{NodeId, TaskId};
 use model::wire::assignment::AssignedNetwork;
@@ -28,7 +29,6 @@ use traffic::table::MeshTable;
 use super::MeshState;
 use super::redirect::ping::PingTargets;
 use super::redirect::rules::{self, ContainerRules, ControlGroup, ProcessRules, RedirectedProcess};
-use crate::machine::program::NetworkSetupError;
 use crate::machine::{Bridge, nft};
 use crate::runtime::dns_config::NODE_DNS_PORT;
 
@@ -107,10 +107,10 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
             match take_connections(&inner, *place).await {
                 Ok(port) => {
                     let started = start_dns_server(&inner, *place).await;
-                    let has_dns_server = started.map_err(|error| problems.push(error.to_string())).is_ok();
+                    let has_dns_server = started.map_err(|error| problems.push(format!("{error:#}"))).is_ok();
                     open.insert(*place, ServedListener { port, has_dns_server });
                 }
-                Err(error) => problems.push(error.to_string()),
+                Err(error) => problems.push(format!("{error:#}")),
             }
         }
         if places.iter().any(|(_, task)| task.is_some_and(|task| (attached.group)(task).is_none())) {
@@ -129,14 +129,14 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         });
         let table_name = container_table(inner.node);
         let done = apply(&table_name, wanted, &mut applied.containers, renew, rules::replace_container_rules);
-        let problem = done.await.err().map(|error| error.to_string());
+        let problem = done.await.err().map(|error| format!("{error:#}"));
         let lacks_rules = problem.is_some() && applied.containers.is_none();
         problems.extend(problem);
         let wanted = isolated.process_rules(&places);
         let wanted = if is_known { wanted } else { wanted.and(applied.processes.clone()) };
         let table_name = process_table(inner.node);
         let done = apply(&table_name, wanted, &mut applied.processes, renew, rules::replace_process_rules);
-        problems.extend(done.await.err().map(|error| error.to_string()));
+        problems.extend(done.await.err().map(|error| format!("{error:#}")));
         // Change the settings of the bridge in each pass, because the engine may have created the bridge again.
         if let Some(containers) = &applied.containers {
             receive_neighbours(&containers.interface);
@@ -179,14 +179,14 @@ async fn apply<T: PartialEq>(
     applied: &mut Option<T>,
     renew: bool,
     replace: impl Fn(&str, &T) -> String,
-) -> Result<(), NetworkSetupError> {
+) -> anyhow::Result<()> {
     let script = match &wanted {
         None if applied.is_none() => return Ok(()),
         None => nft::delete_table("inet", table),
         Some(_) if wanted == *applied && !renew => return Ok(()),
         Some(rules) => replace(table, rules),
     };
-    nft::apply(&script).await.map_err(|error| format!("{NOT_CONNECTED}: {error}"))?;
+    nft::apply(&script).await.context(NOT_CONNECTED)?;
     *applied = wanted;
     Ok(())
 }
@@ -241,18 +241,18 @@ async fn other_subnets(
 }
 
 /// Opens the listeners for redirected connections at an address, unless they are open. Returns their port.
-async fn take_connections(inner: &MeshState, place: ServedAddress) -> Result<u16, NetworkSetupError> {
+async fn take_connections(inner: &MeshState, place: ServedAddress) -> anyhow::Result<u16> {
     let listening = inner.listeners.open_pair(ListenerId::Redirected(place), SocketAddr::new(place.0, 0));
-    listening.await.map_err(|error| format!("{NOT_CONNECTED}: cannot listen on {}: {error}", place.0).into())
+    listening.await.with_context(|| format!("{NOT_CONNECTED}: cannot listen on {}", place.0))
 }
 
 /// Starts the DNS server for the tasks at this address. Without it, the tasks cannot resolve service names, but can
 /// still connect to IP addresses on their networks.
-async fn start_dns_server(inner: &MeshState, place: ServedAddress) -> Result<(), NetworkSetupError> {
+async fn start_dns_server(inner: &MeshState, place: ServedAddress) -> anyhow::Result<()> {
     let who = if place.1.is_some() { "processes" } else { "containers" };
     let address = SocketAddr::new(place.0, NODE_DNS_PORT);
     let listening = inner.listeners.open_pair(ListenerId::Dns(place), address);
-    listening.await.map(drop).map_err(|error| dns_problem_text(who, address, &error).into())
+    listening.await.map(drop).map_err(|error| anyhow!(dns_problem_text(who, address, &error)))
 }
 
 /// Returns the problem to report if the DNS server at `address` could not start. `who` is `containers` or `processes`:

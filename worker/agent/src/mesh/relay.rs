@@ -13,7 +13,7 @@ use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
 use system::frame::{expect_message, write_message};
 use tokio::time::timeout;
 use traffic::conntrack;
-use traffic::orders::{DaemonRequest, PortVerdict, REQUEST_BYTES_MAX, respond};
+use traffic::orders::{AddressLookupError, DaemonRequest, PortVerdict, REQUEST_BYTES_MAX, respond};
 use traffic::task_port::{PortCheck, TaskPort, TaskPortError};
 use transport::{Peer, StreamKind, TransportStream};
 
@@ -25,7 +25,11 @@ pub(super) async fn answer(inner: Arc<MeshState>, mut stream: TransportStream) {
     let Ok(request) = expect_message(&mut stream.recv, REQUEST_BYTES_MAX).await else { return };
     match request {
         DaemonRequest::Open(node, request) => drop(open_over_quic(&inner, node, request, stream).await),
-        DaemonRequest::Addresses(task) => respond(stream, &inner.agent.find_addresses(task).await).await,
+        DaemonRequest::Addresses(task) => {
+            let found = inner.agent.find_addresses(task).await;
+            respond(stream, &found.map_err(|error| AddressLookupError { reason: format!("{error:#}") }))
+                .await;
+        }
         DaemonRequest::CheckPort { task, protocol, address } => {
             respond(stream, &check_port(&inner, task, protocol, address).await).await;
         }

@@ -5,7 +5,6 @@
 
 use std::io::{self, Cursor, Read};
 
-use model::error_chain::Report;
 use model::object::project_blobs::{BlobDigest, ProjectBlobs};
 use system::blob::BlobFolder;
 use tokio::sync::MutexGuard;
@@ -15,11 +14,6 @@ use transport::{Peer, StreamKind, StreamOpener};
 
 use super::ProjectFolders;
 use crate::folder::handle::invalid;
-
-model::message_error! {
-    /// Why the blobs of project files could not be downloaded.
-    pub struct ProjectDownloadError from transport::blob_client::BlobAccessError;
-}
 
 /// The exclusive use of the node's folder for downloaded blobs.
 pub struct BlobDownload<'a> {
@@ -45,15 +39,13 @@ impl BlobDownload<'_> {
         digests: &[BlobDigest],
         mut managers: Vec<Peer>,
         open: &StreamOpener,
-    ) -> Result<(), ProjectDownloadError> {
-        let open = |peer| async move {
-            open(peer, StreamKind::Blob).await.map_err(|error| Report(&error).to_string().into())
-        };
+    ) -> anyhow::Result<()> {
+        let open = |peer| async move { open(peer, StreamKind::Blob).await.map_err(anyhow::Error::from) };
         for digest in digests.iter().filter(|digest| !self.folder.contains(digest)) {
             let blob = fetch_blob(&mut managers, open, *digest).await?;
             let folder = self.folder.clone();
             let written = tokio::task::spawn_blocking(move || folder.write(&blob)).await;
-            written.map_err(|error| error.to_string())?.map_err(|error| Report(&error).to_string())?;
+            written??;
         }
         Ok(())
     }

@@ -124,7 +124,7 @@ impl AppliedVersion {
 }
 
 pub(super) fn decode(archive: &[u8]) -> io::Result<ProjectArchive> {
-    ProjectArchive::decode(archive).map_err(|reason| invalid(&reason.to_string()))
+    ProjectArchive::decode(archive).map_err(|reason| invalid(&format!("{reason:#}")))
 }
 
 fn has_code(files: &FileList) -> bool {

@@ -18,12 +18,7 @@ const START_INTERVAL: Duration = Duration::from_secs(5);
 const RETRIES: u32 = 3;
 
 /// Result of one health check, with the reason if it failed.
-pub type HealthCheckResult = Result<(), HealthCheckError>;
-
-model::message_error! {
-    /// Why a task has failed a health check.
-    pub struct HealthCheckError;
-}
+pub type HealthCheckResult = anyhow::Result<()>;
 
 /// Settings and results of a task's health checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +87,7 @@ impl HealthChecks {
                 self.failures = self.failures.saturating_add(1);
                 if self.failures >= self.retries {
                     let times = self.failures;
-                    let reason = format!("health check failed {times} times in a row: {reason}");
+                    let reason = format!("health check failed {times} times in a row: {reason:#}");
                     self.health = TaskHealth::Unhealthy { reason };
                 }
             }
@@ -156,7 +151,7 @@ mod tests {
         for (start_period, results, expected) in cases {
             let mut checks = checks(start_period);
             for (age, well) in results {
-                checks.record(S(*age), if *well { Ok(()) } else { Err("no".into()) });
+                checks.record(S(*age), if *well { Ok(()) } else { Err(anyhow::anyhow!("no")) });
             }
             let found = match checks.health() {
                 TaskHealth::Unchecked => "unchecked",
@@ -173,9 +168,9 @@ mod tests {
     fn healthy_task_stays_healthy_until_retries_are_exhausted() {
         let check = HealthCheck { retries: 2, ..HealthCheck::default() };
         let mut checks = HealthChecks::new(&check, TaskHealth::Healthy);
-        checks.record(S(0), Err("no".into()));
+        checks.record(S(0), Err(anyhow::anyhow!("no")));
         assert_eq!(checks.health(), &TaskHealth::Healthy);
-        checks.record(S(1), Err("no".into()));
+        checks.record(S(1), Err(anyhow::anyhow!("no")));
         assert!(
             matches!(checks.health(), TaskHealth::Unhealthy { reason } if reason.ends_with("2 times in a row: no"))
         );

@@ -4,10 +4,10 @@ use std::io::{ErrorKind, Read, stdin};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow, bail};
 
 use crate::exit::{CommandFailure, ExitReason};
-use crate::stack::{self, ConvertedStack, LoadedStack, StackRequest, StackValueError, Variables};
+use crate::stack::{self, ConvertedStack, LoadedStack, StackRequest, Variables};
 
 /// Maximum number of bytes that are read from a file. The loader and the cluster have lower limits, so a file that is
 /// too large is rejected with their error messages.
@@ -126,7 +126,7 @@ impl StackInput {
     fn load(&self, flags: &FileFlags, interpolate: bool) -> anyhow::Result<LoadedStack> {
         let read = |path: &Path| match self.read(path)? {
             Some(content) => {
-                String::from_utf8(content).map(Some).map_err(|_| "the file is not UTF-8 text".into())
+                String::from_utf8(content).map(Some).map_err(|_| anyhow!("the file is not UTF-8 text"))
             }
             None => Ok(None),
         };
@@ -143,19 +143,17 @@ impl StackInput {
     }
 
     /// Returns the content of a file, or `None` if it does not exist.
-    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, StackValueError> {
+    fn read(&self, path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
         if path == Path::new(STDIN) {
             return Ok(self.stdin.clone());
         }
         if is_named_pipe(path) {
-            return Err(
-                "the file is a named pipe, and reading it could block forever. Use a regular file".into()
-            );
+            bail!("the file is a named pipe, and reading it could block forever. Use a regular file");
         }
         match std::fs::File::open(path).and_then(|mut file| read_all(&mut file)) {
             Ok(content) => Ok(Some(content)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error.to_string().into()),
+            Err(error) => Err(error.into()),
         }
     }
 }

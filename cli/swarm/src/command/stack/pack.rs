@@ -112,7 +112,7 @@ pub fn pack(
         .filter_map(|path| path.strip_prefix(top).ok())
         .for_each(|path| add_folders(&mut archive, path));
     let blobs = archive.move_content_to_blobs();
-    archive.check().map_err(|error| PackError::Invalid(error.to_string()))?;
+    archive.check().map_err(|error| PackError::Invalid(format!("{error:#}")))?;
     let archive = codec::encode(&archive);
     (archive.len() <= ARCHIVE_BYTES_MAX)
         .then_some(PackedPath { archive, blobs })

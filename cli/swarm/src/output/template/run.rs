@@ -364,7 +364,7 @@ impl<'t, 'd> TemplateRun<'t, 'd> {
         for name in names {
             value = match value.field(name) {
                 Ok(value) => value,
-                Err(what) => return self.fail(place, what),
+                Err(what) => return self.fail(place, what.to_string()),
             };
         }
         Ok(value)

@@ -6,9 +6,15 @@ use std::rc::Rc;
 
 use serde_json::{Map, Value as Json};
 
-model::message_error! {
-    /// Why a template cannot read a field of a value.
-    pub struct FieldLookupError;
+/// Why a template cannot read a field of a value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FieldLookupError {
+    #[error("map has no entry for key {0:?}")]
+    NoEntry(String),
+    #[error("nil pointer evaluating interface {{}}.{0}")]
+    Nil(String),
+    #[error("can't evaluate field {name} in type {kind}")]
+    NoFields { name: String, kind: &'static str },
 }
 
 #[derive(Clone, Debug)]
@@ -78,10 +84,10 @@ impl<'d> TemplateValue<'d> {
                 Some(Json::Object(map)) => Ok(Self::Map { map, open: OPEN_FIELDS.contains(&name) }),
                 Some(value) => Ok(Self::of(value)),
                 None if *open => Ok(Self::Missing),
-                None => Err(format!("map has no entry for key {name:?}").into()),
+                None => Err(FieldLookupError::NoEntry(name.into())),
             },
-            Self::Nil | Self::Missing => Err(format!("nil pointer evaluating interface {{}}.{name}").into()),
-            other => Err(format!("can't evaluate field {name} in type {}", other.kind()).into()),
+            Self::Nil | Self::Missing => Err(FieldLookupError::Nil(name.into())),
+            other => Err(FieldLookupError::NoFields { name: name.into(), kind: other.kind() }),
         }
     }
 

@@ -4,6 +4,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use anyhow::anyhow;
 use model::engine_api::service::Mode;
 use model::object::cidr::from_number;
 use model::object::network::Subnet;
@@ -14,7 +15,6 @@ use model::policy::fixed_address::{FIXED_ADDRESS_LABEL, check_fixed_address};
 
 use super::StackContext;
 use super::value::StackValue;
-use crate::stack::problem::StackValueError;
 
 const KEY: &str = "ipv4_address";
 
@@ -34,7 +34,7 @@ pub fn label(
             .and_then(|()| check_subnet(stack, network, address.into()))
             .and_then(|()| check_unique(stack, key, address));
         if let Err(error) = checked {
-            settings.error(KEY, error);
+            settings.error(KEY, format!("{error:#}"));
         }
         addresses.push(address.to_string());
     }
@@ -44,14 +44,14 @@ pub fn label(
 }
 
 /// Checks that a service with these modes can have a fixed address.
-fn check_modes(mode: ServiceMode, endpoint: EndpointMode, address: Ipv4Addr) -> Result<(), StackValueError> {
+fn check_modes(mode: ServiceMode, endpoint: EndpointMode, address: Ipv4Addr) -> anyhow::Result<()> {
     let spec = ServiceSpec {
         labels: [(FIXED_ADDRESS_LABEL.into(), address.to_string())].into(),
         mode,
         endpoint: Some(EndpointSpec { mode: endpoint, ports: Vec::new() }),
         ..ServiceSpec::default()
     };
-    check_spec(&spec, Default::default()).map_err(|error| error.to_string().into())
+    check_spec(&spec, Default::default()).map_err(anyhow::Error::from)
 }
 
 /// Returns a mode with the same number of tasks at a time.
@@ -63,18 +63,18 @@ fn service_mode(mode: &Mode) -> ServiceMode {
     }
 }
 
-fn check_subnet(stack: &StackContext<'_>, key: &str, address: IpAddr) -> Result<(), StackValueError> {
+fn check_subnet(stack: &StackContext<'_>, key: &str, address: IpAddr) -> anyhow::Result<()> {
     let network = stack.file.section("networks").section(key);
     if network.flag("external") == Some(true) {
         return Ok(());
     }
     let mut subnets = network.section("ipam").items("config").filter_map(subnet);
     match subnets.find(|own| own.subnet.contains(address)) {
-        Some(subnet) => check_fixed_address(&subnet, address).map_err(|error| error.to_string().into()),
-        None => Err(format!(
+        Some(subnet) => check_fixed_address(&subnet, address),
+        None => Err(anyhow!(
             "the fixed address {address} is in no subnet of the network `{key}`. Add its subnet to `ipam.config` of \
              the network, or choose another address"
-        ).into()),
+        )),
     }
 }
 
@@ -89,17 +89,16 @@ fn subnet(pool: StackValue<'_>) -> Option<Subnet> {
 }
 
 /// Returns an error if an earlier service in the file has the same address, so that a conflict is reported once.
-fn check_unique(stack: &StackContext<'_>, key: &str, address: Ipv4Addr) -> Result<(), StackValueError> {
+fn check_unique(stack: &StackContext<'_>, key: &str, address: Ipv4Addr) -> anyhow::Result<()> {
     let has_address = |service: &StackValue<'_>| {
         let networks = service.section("networks").members();
         networks.iter().any(|(_, settings)| settings.text(KEY).parse() == Ok(address))
     };
     let services = stack.file.section("services").members();
     match services.iter().take_while(|(other, _)| *other != key).find(|(_, service)| has_address(service)) {
-        Some((other, _)) => Err(format!(
+        Some((other, _)) => Err(anyhow!(
             "the service `{other}` already has the fixed address {address}. Choose another address"
-        )
-        .into()),
+        )),
         None => Ok(()),
     }
 }

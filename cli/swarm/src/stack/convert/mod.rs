@@ -30,6 +30,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use anyhow::anyhow;
 use model::engine_api::stack::StackDeployRequest;
 use model::object::stack::STACK_LABEL;
 
@@ -38,8 +39,6 @@ use super::{ExternalObjects, LoadedStack, Project, StackFileError, Variables};
 pub use build::ImageBuild;
 pub(super) use networks::NODE_NETWORKS;
 use value::StackValue;
-
-use super::problem::StackValueError;
 
 /// Maximum length of the names of services and networks. Secrets and configs can have one character more.
 const NAME_CHARACTERS_MAX: usize = 63;
@@ -55,7 +54,7 @@ pub struct ConvertedStack {
 }
 
 /// Function that returns the content of a file, or `None` if the file does not exist.
-type ReadBytes<'a> = &'a dyn Fn(&Path) -> Result<Option<Vec<u8>>, StackValueError>;
+type ReadBytes<'a> = &'a dyn Fn(&Path) -> anyhow::Result<Option<Vec<u8>>>;
 
 /// Converts a loaded Compose file to the request that deploys it as the stack `name`.
 pub fn to_request(
@@ -119,11 +118,11 @@ impl StackContext<'_> {
     }
 
     /// Reads a file that the Compose file refers to. The loader has made its path absolute.
-    fn file_content(&self, path: &str) -> Result<Vec<u8>, StackValueError> {
+    fn file_content(&self, path: &str) -> anyhow::Result<Vec<u8>> {
         match (self.read)(Path::new(path)) {
             Ok(Some(content)) => Ok(content),
-            Ok(None) => Err(format!("{path} does not exist").into()),
-            Err(error) => Err(format!("cannot read {path}: {error}").into()),
+            Ok(None) => Err(anyhow!("{path} does not exist")),
+            Err(error) => Err(error.context(format!("cannot read {path}"))),
         }
     }
 

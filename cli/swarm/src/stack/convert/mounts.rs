@@ -1,11 +1,11 @@
 //! Converts the mounts of a service: `volumes` and `tmpfs`.
 
+use anyhow::anyhow;
 use model::engine_api::container::{BindOptions, Driver, ImageOptions, Mount, TmpfsOptions, VolumeOptions};
 
 use super::StackContext;
 use super::value::StackValue;
 use crate::parse::size;
-use crate::stack::problem::StackValueError;
 
 pub fn mounts(stack: &StackContext<'_>, service: StackValue<'_>) -> Vec<Mount> {
     let mounts = service.items("volumes").map(|volume| mount(stack, volume));
@@ -97,17 +97,15 @@ fn bind_options(bind: StackValue<'_>) -> Option<BindOptions> {
 }
 
 /// Parses an entry of `tmpfs`: a path, optionally with mount options, for example `/run:size=64m,mode=755`.
-fn tmpfs(text: &str) -> Result<Mount, StackValueError> {
+fn tmpfs(text: &str) -> anyhow::Result<Mount> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     let mut tmpfs = TmpfsOptions::default();
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
-            Some(("size", size)) => {
-                tmpfs.size_bytes = size::parse(size).map_err(|error| error.to_string())?
-            }
+            Some(("size", size)) => tmpfs.size_bytes = size::parse(size)?,
             Some(("mode", mode)) => {
                 tmpfs.mode =
-                    u32::from_str_radix(mode, 8).map_err(|_| format!("{mode} is not an octal mode"))?;
+                    u32::from_str_radix(mode, 8).map_err(|_| anyhow!("{mode} is not an octal mode"))?;
             }
             Some((key, value)) => tmpfs.options.push(vec![key.into(), value.into()]),
             None => tmpfs.options.push(vec![option.into()]),

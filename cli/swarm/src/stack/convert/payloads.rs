@@ -1,5 +1,6 @@
 //! Converts secrets and configs, and the references of services to them.
 
+use anyhow::Context;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use model::engine_api::container::{ConfigReference, Driver, FileTarget, RuntimeTarget, SecretReference};
@@ -47,7 +48,7 @@ fn data(stack: &StackContext<'_>, payload: StackValue<'_>) -> Option<Sensitive> 
         "file" => stack.file_content(text),
         "environment" => {
             let value = stack.variables.get(text).cloned().map(String::into_bytes);
-            value.ok_or_else(|| format!("the variable {text} is not set").into())
+            value.with_context(|| format!("the variable {text} is not set"))
         }
         _ => Ok(text.as_bytes().to_vec()),
     });

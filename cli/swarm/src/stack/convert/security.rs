@@ -1,10 +1,10 @@
 //! Converts the security settings of a service's containers.
 
+use anyhow::anyhow;
 use model::engine_api::container::{CredentialSpec, Privileges};
 
 use super::StackContext;
 use super::value::StackValue;
-use crate::stack::problem::StackValueError;
 
 pub fn privileges(stack: &StackContext<'_>, service: StackValue<'_>) -> Privileges {
     let credentials = service.section("credential_spec");
@@ -30,12 +30,10 @@ pub fn options(stack: &StackContext<'_>, service: StackValue<'_>) -> Vec<String>
             }
             ("seccomp", path) => {
                 let profile = stack.file_content(path)?;
-                let profile = String::from_utf8(profile).map_err(|_| format!("{path} is not UTF-8 text"))?;
+                let profile = String::from_utf8(profile).map_err(|_| anyhow!("{path} is not UTF-8 text"))?;
                 Ok(format!("seccomp={profile}"))
             }
-            _ => Err(StackValueError(format!(
-                "{name} is unknown. Use no-new-privileges, seccomp, apparmor or label"
-            ))),
+            _ => Err(anyhow!("{name} is unknown. Use no-new-privileges, seccomp, apparmor or label")),
         }
     })
 }

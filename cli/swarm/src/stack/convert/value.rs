@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
+use anyhow::anyhow;
+
 use crate::parse::duration::Nanoseconds;
 use crate::parse::{number, size};
 use crate::stack::load::NOWHERE;
 use crate::stack::node::{SourcePosition, YamlNode, YamlValue};
-use crate::stack::problem::{Problems, StackValueError};
+use crate::stack::problem::Problems;
 
 /// A value in the Compose file, usually a mapping. If the file does not contain the value, it is treated like an empty
 /// mapping.
@@ -115,7 +117,7 @@ impl<'a> StackValue<'a> {
         node: &YamlNode,
         parse: &impl Fn(&str) -> Result<T, E>,
     ) -> Option<T> {
-        let report = |error| self.problems.borrow_mut().error(node.at, format!("invalid `{key}`: {error}"));
+        let report = |error| self.problems.borrow_mut().error(node.at, format!("invalid `{key}`: {error:#}"));
         parse(node.as_text().unwrap_or_default()).map_err(report).ok()
     }
 
@@ -132,7 +134,7 @@ impl<'a> StackValue<'a> {
             let number = text.parse().ok().filter(|_| !text.starts_with('0'));
             let number = number.or_else(|| i64::try_from(number::unsigned(text, 63).ok()?).ok());
             let number = number.and_then(|number| T::try_from(number).ok());
-            number.ok_or_else(|| StackValueError(format!("{text} is not a whole number in the valid range")))
+            number.ok_or_else(|| anyhow!("{text} is not a whole number in the valid range"))
         })
     }
 

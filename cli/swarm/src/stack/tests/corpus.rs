@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::stack::{StackFileError, StackRequest, StackValueError, Variables, load, to_request};
+use crate::stack::{StackFileError, StackRequest, Variables, load, to_request};
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compose-corpus");
 /// Path of the corpus in messages, which must be the same on every machine.
@@ -49,10 +49,10 @@ impl CorpusCase {
                 return Ok(None);
             }
             read_files.borrow_mut().insert(name.to_owned());
-            std::fs::read(path).map(Some).map_err(|error| StackValueError(error.to_string()))
+            std::fs::read(path).map(Some).map_err(anyhow::Error::from)
         };
         let read = |path: &Path| {
-            let text = |bytes| String::from_utf8(bytes).map_err(|error| StackValueError(error.to_string()));
+            let text = |bytes| String::from_utf8(bytes).map_err(anyhow::Error::from);
             read_bytes(path)?.map(text).transpose()
         };
         let files: Vec<PathBuf> = self.files.iter().map(|file| Path::new(ROOT).join(file)).collect();

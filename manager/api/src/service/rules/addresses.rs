@@ -20,7 +20,7 @@ pub fn check(tables: &Tables, id: ServiceId, spec: &ServiceSpec) -> Result<(), A
                  that `swarm network inspect` shows"
             )));
         };
-        check_fixed_address(subnet, address).map_err(ApiError::invalid)?;
+        check_fixed_address(subnet, address).map_err(|error| ApiError::invalid(format!("{error:#}")))?;
         let name = &network.spec.name;
         if fixed_address_on(&spec.labels, network) != Some(address) {
             return Err(ApiError::invalid(format!(

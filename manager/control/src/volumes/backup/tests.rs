@@ -186,7 +186,7 @@ fn labels_of_operators_do_not_reach_tasks_of_admins() {
         backup::command(&view.tables, &StoredJob::find(&view.tables, job_id(60)).unwrap())
             .map(|command| command.unwrap().task)
     };
-    assert_eq!(task(&view), Ok(TaskId(1)));
+    assert_eq!(task(&view).unwrap(), TaskId(1));
 
     // The task of `db` is from the time before an operator has changed its labels.
     let mut service = Service::clone(view.tables.services.get(ServiceId(1)).unwrap());
@@ -205,7 +205,7 @@ fn default_backup_is_never_one_of_other_data() {
     let mut view = cluster(&[]);
     let mut stored =
         vec![name("data/20261101T03", 7), name("data~log/20261102T03", 7), name("other/20261103T03", 8)];
-    assert_eq!(restore::newest(&view.tables, &data(&view), stored.iter()), Ok(&stored[1]));
+    assert_eq!(restore::newest(&view.tables, &data(&view), stored.iter()).unwrap(), &stored[1]);
     stored.push(name("data/20261104T03", 9));
     assert!(restore::newest(&view.tables, &data(&view), stored.iter()).is_err());
     let replica = VolumeCopy::new(VolumeCopyId(3), data(&view).data.clone(), NodeId(3));

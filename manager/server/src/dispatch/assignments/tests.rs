@@ -1,6 +1,7 @@
 //! Rules of assignments: after applying every update, a node has exactly the assignments in the tables, and its digest
 //! matches.
 
+use anyhow::anyhow;
 use model::limits::ASSIGNMENT_PAYLOAD_BYTES_MAX;
 use model::object::cluster::Authority;
 use model::object::container::{DriverConfig, FileReference};
@@ -261,16 +262,16 @@ fn provider_is_queried_per_task_and_its_value_is_sent_later() {
     assert_eq!((query.driver.as_str(), query.request.secret_name.as_str()), ("vault", "p1"));
     assert_eq!(query.request.task_id, TaskId(3).to_string());
 
-    sent.provider_responded(own(3), Err("away".into()));
+    sent.provider_responded(own(3), Err(anyhow!("away")));
     sent.provider_responded(own(6), Ok(value("six")));
     assert_eq!(pending_queries(&sent, &tables), [(0, own(3))]);
     listener.apply(sent.update(&tables, NODE));
     assert_eq!(listener.payloads.keys().copied().collect::<Vec<_>>(), [own(6)]);
     assert_eq!(listener.withheld, [(own(3), "away".to_string())].into());
     assert!(!format!("{sent:?}").contains("six"));
-    sent.provider_responded(own(3), Err("away".into()));
+    sent.provider_responded(own(3), Err(anyhow!("away")));
     assert!(sent.update(&tables, NODE).is_empty(), "a repeated error is not sent again");
-    sent.provider_responded(own(3), Err("late".into()));
+    sent.provider_responded(own(3), Err(anyhow!("late")));
     listener.apply(sent.update(&tables, NODE));
     assert_eq!(listener.withheld[&own(3)], "late");
     sent.provider_responded(own(3), Ok(value("three")));
@@ -304,7 +305,7 @@ fn late_provider_responses_are_dropped() {
     sent.provider_responded(own(3), Ok(SensitiveBytes::new(vec![7])));
     let updates = sent.update(&tables, NODE);
     assert!(updates.iter().all(|update| update.payloads.is_empty()) && sent.provided.is_empty());
-    sent.provider_responded(own(3), Err("away".into()));
+    sent.provider_responded(own(3), Err(anyhow!("away")));
     assert!(sent.update(&tables, NODE).is_empty() && sent.provider_errors.is_empty());
 }
 
@@ -480,7 +481,7 @@ proptest! {
             for key in asked {
                 match says {
                     0 => {}
-                    1 => sent.provider_responded(key, Err("away".into())),
+                    1 => sent.provider_responded(key, Err(anyhow!("away"))),
                     _ => sent.provider_responded(key, Ok(SensitiveBytes::new(vec![7]))),
                 }
             }

@@ -157,7 +157,7 @@ async fn this_node_reads_the_log_of_its_own_task() {
     for (task, expected) in [(1, vec!["1 started", "1 1"]), (9, vec!["is not on this node"])] {
         let lines = of_task(world.agent.clone(), TaskId(task), request(&[]));
         let lines: Vec<String> = lines
-            .map(|line| line.map_or_else(String::from, |line| shown(LogMessage::Line(line))))
+            .map(|line| line.map_or_else(|error| format!("{error:#}"), |line| shown(LogMessage::Line(line))))
             .collect()
             .await;
         assert_eq!(lines.len(), expected.len(), "{lines:?}");

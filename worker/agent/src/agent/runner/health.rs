@@ -73,7 +73,7 @@ impl TaskRunner {
                 let age = started_at.elapsed();
                 let result =
                     ready::check(&*runtime, shared.port_owners(), task, Some(&addresses), &check).await;
-                progress.checks.record(age, result.map_err(|error| error.to_string().into()));
+                progress.checks.record(age, result.map_err(anyhow::Error::from));
                 progress.next_at = Instant::now() + progress.checks.pause(started_at.elapsed());
             }
             progress.checks.health().clone()

@@ -98,7 +98,8 @@ impl TaskRunner {
             self.clear_error(TaskCause::WaitingForData);
             return Ok(false);
         };
-        self.wait_with_error(TaskError::new(TaskCause::WaitingForData, reason), RENEWAL_PAUSE).await;
+        let error = TaskError::new(TaskCause::WaitingForData, format!("{reason:#}"));
+        self.wait_with_error(error, RENEWAL_PAUSE).await;
         Ok(true)
     }
 

@@ -84,7 +84,7 @@ impl ServingHelper {
             }
             HelperRequest::Compare { archive, mount_points, mut verified } => {
                 let archive =
-                    ProjectArchive::decode(&archive).map_err(|reason| invalid(&reason.to_string()))?;
+                    ProjectArchive::decode(&archive).map_err(|reason| invalid(&format!("{reason:#}")))?;
                 let changed = changed_files(&archive, folder, &mount_points, &mut verified);
                 return Ok(HelperResponse::Compared { changed, verified });
             }

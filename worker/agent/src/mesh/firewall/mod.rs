@@ -26,7 +26,6 @@ use self::ports::PortProbe;
 use super::MeshState;
 use super::listeners::ListenerFiles;
 use crate::machine::Bridge;
-use crate::machine::program::NetworkSetupError;
 
 /// Pause between two checks, unless the listeners change.
 const CHECK_PERIOD: Duration = Duration::from_secs(20);
@@ -44,7 +43,7 @@ pub(super) async fn follow(inner: Arc<MeshState>, address: IpAddr, bridge: watch
     loop {
         let published = published_ports(&listeners.borrow_and_update());
         let closed = closed_ports(&inner, &mut probe, address, &published).await.unwrap_or_else(|error| {
-            debug!(error = error.to_string(), "could not check the firewall for published ports");
+            debug!(error = format!("{error:#}"), "could not check the firewall for published ports");
             Vec::new()
         });
         let firewall = KnownFirewall::detect();
@@ -81,7 +80,7 @@ async fn closed_ports(
     probe: &mut Option<PortProbe>,
     address: IpAddr,
     published: &BTreeSet<PublishedPort>,
-) -> Result<Vec<PublishedPort>, NetworkSetupError> {
+) -> anyhow::Result<Vec<PublishedPort>> {
     let kept = probe.take();
     if published.is_empty() {
         return Ok(Vec::new());

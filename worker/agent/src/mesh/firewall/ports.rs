@@ -19,7 +19,7 @@ use traffic::table::PublishedPort;
 
 use super::in_own_thread;
 use crate::machine::nft;
-use crate::machine::program::{self, NetworkSetupError};
+use crate::machine::program;
 
 /// Time in which the kernel delivers the packets, including the ARP request before the first one.
 const DELIVERY_TIME: Duration = Duration::from_millis(200);
@@ -35,12 +35,12 @@ pub struct PortProbe {
 }
 
 impl PortProbe {
-    pub async fn create(node: NodeId) -> Result<Self, NetworkSetupError> {
+    pub async fn create(node: NodeId) -> anyhow::Result<Self> {
         let namespace = in_own_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
             File::open("/proc/thread-self/ns/net")
         });
-        let namespace = namespace.await.map_err(|error| error.to_string())?;
+        let namespace = namespace.await?;
         let path = format!("/proc/{}/fd/{}", std::process::id(), namespace.as_raw_fd());
         // Clouds use link-local addresses from 169.254.169.0 upwards.
         let [third, fourth, ..] = node.0.to_le_bytes();
@@ -66,18 +66,18 @@ impl PortProbe {
         &self,
         address: IpAddr,
         ports: &BTreeSet<PublishedPort>,
-    ) -> Result<Vec<PublishedPort>, NetworkSetupError> {
+    ) -> anyhow::Result<Vec<PublishedPort>> {
         let name = &self.name;
         nft::apply(&rules(name)).await?;
         let listed = async {
-            self.send(address, ports).await.map_err(|error| error.to_string())?;
+            self.send(address, ports).await?;
             tokio::time::sleep(DELIVERY_TIME).await;
             program::run(Command::new("nft").args(["--json", "list", "table", "ip", name]), "nftables", "")
                 .await
         };
         let listed = listed.await;
         nft::apply(&nft::delete_table("ip", name)).await?;
-        let listed: Value = serde_json::from_str(&listed?).map_err(|error| error.to_string())?;
+        let listed: Value = serde_json::from_str(&listed?)?;
         let contains = |stage: &str, port: &PublishedPort| {
             let mut sets = listed["nftables"].as_array().into_iter().flatten().map(|object| &object["set"]);
             let set = sets.find(|set| set["name"] == format!("{stage}_{}", port.protocol));
@@ -115,7 +115,7 @@ impl PortProbe {
     }
 }
 
-async fn ip(mut command: Command, commands: &str) -> Result<(), NetworkSetupError> {
+async fn ip(mut command: Command, commands: &str) -> anyhow::Result<()> {
     program::run(command.args(["-batch", "-"]), "iproute2", &format!("{commands}\n")).await.map(drop)
 }
 

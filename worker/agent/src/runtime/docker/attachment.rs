@@ -38,9 +38,13 @@ use crate::runtime::{
 /// How long the attachment of a container to a cluster network is kept if the container is not created.
 const ATTACH_UNUSED_TIME_MAX: Duration = Duration::from_secs(120);
 
-model::message_error! {
-    /// Why a user's container cannot be attached to a network.
-    pub struct AttachmentError;
+/// Why a user's container cannot be attached to a network.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum AttachmentError {
+    #[error("the node is stopping")]
+    Stopping,
+    #[error(transparent)]
+    Network(RunError),
 }
 
 pub struct Attachments {
@@ -76,10 +80,8 @@ impl Attachments {
     pub async fn wait_for_settings(&self, task: TaskId) -> Result<AttachmentSettings, AttachmentError> {
         let mut awaited = self.awaited.subscribe();
         let found = awaited.wait_for(|awaited| awaited.contains_key(&task)).await;
-        let found = found.map_err(|_| "the node is stopping")?;
-        found
-            .get(&task)
-            .map_or_else(|| Err("the node is stopping".into()), |awaited| awaited.settings.clone())
+        let found = found.map_err(|_| AttachmentError::Stopping)?;
+        found.get(&task).map_or(Err(AttachmentError::Stopping), |awaited| awaited.settings.clone())
     }
 
     /// Ends the task of a user's container. If the container does not exist yet, the task stops waiting for it.
@@ -159,7 +161,7 @@ impl TaskRuntime for Attachments {
             let held = self.hold(setup).await;
             let (place, held, outcome) = match held {
                 Ok((place, held)) => (Ok(place), Some(held), Ok(())),
-                Err(error) => (Err(error.to_string().into()), None, Err(error)),
+                Err(error) => (Err(AttachmentError::Network(error.clone())), None, Err(error)),
             };
             let now = Instant::now();
             self.awaited.send_modify(|awaited| {

@@ -153,28 +153,32 @@ impl NodeNetwork {
 
     async fn isolate_containers(&self, bridge: &Bridge, last_problem: &mut Option<String>) {
         let problem =
-            isolation::apply(&self.name(), &bridge.interface).await.err().map(|error| error.to_string());
+            isolation::apply(&self.name(), &bridge.interface).await.err().map(|error| format!("{error:#}"));
         if let Err(error) = sources::renew(&bridge.interface).await {
             debug!(
                 interface = bridge.interface,
-                error = error.to_string(),
+                error = format!("{error:#}"),
                 "could not renew the rules for the addresses of containers"
             );
         }
         if let Err(error) = metadata::apply(&bridge.interface).await {
-            debug!(interface = bridge.interface, %error, "could not renew the rules for the metadata service");
+            debug!(
+                interface = bridge.interface,
+                error = format!("{error:#}"),
+                "could not renew the rules for the metadata service"
+            );
         }
         if let Err(error) = isolation::open_firewall(&bridge.interface).await {
             debug!(
                 interface = bridge.interface,
-                error = error.to_string(),
+                error = format!("{error:#}"),
                 "could not open the firewall for the mesh"
             );
         }
         if let Err(error) = alias_route::add_route(&bridge.interface).await {
             debug!(
                 interface = bridge.interface,
-                error = error.to_string(),
+                error = format!("{error:#}"),
                 "could not add route for the addresses of callers"
             );
         }

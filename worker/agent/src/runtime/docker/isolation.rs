@@ -14,18 +14,18 @@
 use tokio::process::Command;
 
 use crate::machine::nft;
-use crate::machine::program::{self, NetworkSetupError};
+use crate::machine::program;
 
 /// Creates or replaces the nftables tables `table` with the rules for the containers at the bridge `interface`. The error
 /// message is intended for users.
-pub async fn apply(table: &str, interface: &str) -> Result<(), NetworkSetupError> {
+pub async fn apply(table: &str, interface: &str) -> anyhow::Result<()> {
     nft::apply(&rules_for_strangers(table, interface)).await?;
     nft::apply(&rules_for_neighbours(table, interface)).await
 }
 
 /// Lets the connections that the mesh redirects pass a firewall such as ufw. This needs a rule in the firewall's own chain,
 /// because no other table can prevent a drop. firewalld needs no rule: the engine adds its bridges to a trusted zone.
-pub async fn open_firewall(interface: &str) -> Result<(), NetworkSetupError> {
+pub async fn open_firewall(interface: &str) -> anyhow::Result<()> {
     match iptables("--check", interface).await {
         Ok(()) => Ok(()),
         Err(_) => iptables("--insert", interface).await,
@@ -36,7 +36,7 @@ pub async fn close_firewall(interface: &str) {
     let _ = iptables("--delete", interface).await; // the rule has no effect without its interface
 }
 
-async fn iptables(action: &str, interface: &str) -> Result<(), NetworkSetupError> {
+async fn iptables(action: &str, interface: &str) -> anyhow::Result<()> {
     let rule = ["--in-interface", interface, "--match", "conntrack", "--ctstate", "DNAT", "--jump", "ACCEPT"];
     let mut command = Command::new("iptables");
     program::run(command.args(["--wait", action, "INPUT"]).args(rule).kill_on_drop(true), "iptables", "")

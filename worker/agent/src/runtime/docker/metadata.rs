@@ -4,7 +4,6 @@
 //! container by adding the node's end of its link to a group. Unlike an address, this link never passes to another container.
 
 use crate::machine::nft;
-use crate::machine::program::NetworkSetupError;
 use crate::runtime::{RunError, TaskSetup};
 
 /// Group of the interfaces of exempt containers, and the mark of their packets to a metadata service.
@@ -26,11 +25,11 @@ pub async fn require(setup: &TaskSetup, bridge: &str) -> Result<(), RunError> {
         return Ok(());
     }
     let failed =
-        |error| RunError::Fatal(format!("cannot block the metadata service of the cloud: {error}").into());
+        |error| RunError::Fatal(format!("cannot block the metadata service of the cloud: {error:#}").into());
     apply(bridge).await.map_err(failed)
 }
 
-pub async fn apply(bridge: &str) -> Result<(), NetworkSetupError> {
+pub async fn apply(bridge: &str) -> anyhow::Result<()> {
     nft::apply(&rules(bridge)).await
 }
 

@@ -208,7 +208,7 @@ impl Downloader<'_> {
         download
             .fetch(&digests, (nodes.managers)(), &nodes.open)
             .await
-            .map_err(|error| failed(error.to_string()))
+            .map_err(|error| failed(format!("{error:#}")))
     }
 }
 

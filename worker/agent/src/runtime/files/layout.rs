@@ -16,6 +16,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use anyhow::{anyhow, bail};
 use model::object::PayloadKind;
 
 use super::super::TaskFile;
@@ -34,11 +35,6 @@ const PROTECTED_FOLDERS: [&str; 16] = [
     "/bin", "/boot", "/dev", "/etc", "/home", "/lib", "/lib64", "/opt", "/proc", "/root", "/run", "/sbin",
     "/sys", "/tmp", "/usr", "/var",
 ];
-
-model::message_error! {
-    /// Why the secrets and configs of a task cannot be placed at their targets.
-    pub struct FileLayoutError;
-}
 
 /// Folder of the container to which the target of a secret or config is relative.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,25 +92,25 @@ impl FileLocation<'_> {
 
 /// Returns the locations of all secrets and configs of a task. The error names a file with an invalid or conflicting
 /// target.
-pub fn file_locations(files: &[TaskFile]) -> Result<Vec<FileLocation<'_>>, FileLayoutError> {
+pub fn file_locations(files: &[TaskFile]) -> anyhow::Result<Vec<FileLocation<'_>>> {
     let spots = files.iter().map(file_location).collect::<Result<Vec<_>, _>>()?;
     let mut taken: BTreeMap<PathBuf, &FileLocation> = BTreeMap::new();
     for spot in &spots {
         if let Some(other) = taken.insert(spot.source(), spot) {
-            return Err(conflict(spot, other).into());
+            bail!(conflict(spot, other));
         }
     }
     for spot in &spots {
         let source = spot.source();
         if let Some(other) = source.ancestors().skip(1).find_map(|above| taken.get(above)) {
-            return Err(conflict(spot, other).into());
+            bail!(conflict(spot, other));
         }
     }
     Ok(spots)
 }
 
 /// Returns the mounts that make all secrets and configs of a task visible in its container.
-pub fn mounts(files: &[TaskFile]) -> Result<Vec<FileMount>, FileLayoutError> {
+pub fn mounts(files: &[TaskFile]) -> anyhow::Result<Vec<FileMount>> {
     let mut homes: BTreeMap<TargetRoot, Vec<FileLocation>> = BTreeMap::new();
     for spot in file_locations(files)? {
         homes.entry(spot.root.clone()).or_default().push(spot);
@@ -125,11 +121,11 @@ pub fn mounts(files: &[TaskFile]) -> Result<Vec<FileMount>, FileLayoutError> {
         if let Some(refreshed) = spots.iter().find(|spot| spot.file.refresh.is_some()) {
             if seen == "/" || PROTECTED_FOLDERS.contains(&seen.as_str()) {
                 let what = file_label(refreshed.file);
-                return Err(format!(
+                bail!(
                     "{what} is refreshed in place and therefore needs its own folder instead of {seen}: give it a target \
                      such as /etc/{name}/{name}",
                     name = refreshed.file.name
-                ).into());
+                );
             }
             mounts.push(FileMount { source: home.folder(), target: seen });
         } else {
@@ -158,11 +154,10 @@ fn conflict(one: &FileLocation, other: &FileLocation) -> String {
     )
 }
 
-fn file_location(file: &TaskFile) -> Result<FileLocation<'_>, FileLayoutError> {
+fn file_location(file: &TaskFile) -> anyhow::Result<FileLocation<'_>> {
     let target = &file.target;
-    let invalid = |why: &str| {
-        format!("{} has the invalid target '{}': {why}", file_label(file), target.escape_debug()).into()
-    };
+    let invalid =
+        |why: &str| anyhow!("{} has the invalid target '{}': {why}", file_label(file), target.escape_debug());
     if target.len() > FILE_TARGET_BYTES_MAX {
         return Err(invalid("it is too long"));
     }
@@ -229,7 +224,7 @@ mod tests {
         for (kind, target, source, seen) in cases {
             let files = [file(kind, target, false)];
             let mount = FileMount { source: source.into(), target: seen.into() };
-            assert_eq!(mounts(&files), Ok(vec![mount]), "{target}");
+            assert_eq!(mounts(&files).unwrap(), [mount], "{target}");
         }
     }
 
@@ -239,7 +234,7 @@ mod tests {
         let files = [file(Secret, "a", false), file(Secret, "b", true), file(Config, "/etc/app/c", true)];
         let mount = |source: &str, target: &str| FileMount { source: source.into(), target: target.into() };
         let expected = vec![mount("secrets", "/run/secrets"), mount("at/etc/app", "/etc/app")];
-        assert_eq!(mounts(&files), Ok(expected));
+        assert_eq!(mounts(&files).unwrap(), expected);
         for target in ["c", "/c", "/etc/c"] {
             let error = mounts(&[file(Config, target, true)]).unwrap_err().to_string();
             assert!(error.contains("give it a target such as /etc/key/key"), "{error}");

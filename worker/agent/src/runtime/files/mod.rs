@@ -20,13 +20,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use anyhow::bail;
 use model::object::TaskId;
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, OFlag, openat, renameat};
 use nix::sys::stat::{FchmodatFlags, Mode, fchmodat, mkdirat};
 
 pub use self::layout::FileMount;
-use self::layout::{FileLayoutError, FileLocation, TargetRoot, file_label, file_locations};
+use self::layout::{FileLocation, TargetRoot, file_label, file_locations};
 use super::process::make_dir;
 use super::{RunError, TaskFile, TaskSetup, blocking};
 use crate::folder::helper;
@@ -39,10 +40,8 @@ const MODE_MASK: u32 = 0o777;
 /// the signals are sent even if the daemon restarts in the meantime.
 const SIGNALS: &str = "signals";
 
-impl From<FileLayoutError> for RunError {
-    fn from(error: FileLayoutError) -> Self {
-        Self::Fatal(error.to_string().into())
-    }
+fn invalid_layout(error: anyhow::Error) -> RunError {
+    RunError::Fatal(format!("{error:#}").into())
 }
 
 /// User and group that own a file or folder.
@@ -84,17 +83,14 @@ impl TaskFiles {
     /// node.
     pub fn mounts(&self, setup: &TaskSetup) -> Result<Vec<FileMount>, RunError> {
         let folder = self.folder(setup.task);
-        let mounts = layout::mounts(&setup.files)?;
+        let mounts = layout::mounts(&setup.files).map_err(invalid_layout)?;
         let on_node = |mount: FileMount| FileMount { source: folder.join(&mount.source), ..mount };
         Ok(mounts.into_iter().map(on_node).collect())
     }
 
     /// Returns the folders of a process task's secrets and configs, each with the environment variable that contains
     /// its path. Folders that the task does not need are omitted.
-    pub fn process_folders(
-        &self,
-        setup: &TaskSetup,
-    ) -> Result<Vec<(&'static str, PathBuf)>, FileLayoutError> {
+    pub fn process_folders(&self, setup: &TaskSetup) -> anyhow::Result<Vec<(&'static str, PathBuf)>> {
         let folder = self.folder(setup.task);
         let mut found = BTreeSet::new();
         for spot in file_locations(&setup.files)? {
@@ -104,12 +100,12 @@ impl TaskFiles {
                 // Process tasks do not support absolute targets. A process shares the file system of the node, so the
                 // file would be on a disk and visible to other programs.
                 TargetRoot::Absolute(_) => {
-                    return Err(format!(
+                    bail!(
                         "{} has the target '{}', but a process task has no file system of its own. Use a target that is not \
                          absolute, and read it from $SWARM_SECRETS_DIR or $SWARM_CONFIGS_DIR",
                         file_label(spot.file),
                         spot.file.target
-                    ).into());
+                    );
                 }
             });
         }
@@ -181,7 +177,7 @@ impl TaskFiles {
         files: &[TaskFile],
         reader: FileConsumer,
     ) -> Result<(), RunError> {
-        let spots = file_locations(files)?;
+        let spots = file_locations(files).map_err(invalid_layout)?;
         memory::create_in_memory(&self.root)?;
         let folder = self.folder(task);
         let (outer, inner) = match reader {
@@ -213,7 +209,7 @@ impl TaskFiles {
         let folder = self.folder(task);
         let pending = fs::read_to_string(folder.join(SIGNALS)).unwrap_or_default();
         let mut signals: BTreeSet<String> = pending.lines().map(String::from).collect();
-        let spots = file_locations(files)?;
+        let spots = file_locations(files).map_err(invalid_layout)?;
         let mut old = Vec::new();
         for spot in spots.iter().filter(|spot| spot.file.refresh.is_some()) {
             let (place, name) = open_parent(&folder.join(spot.root.folder()), spot, false)?;

@@ -16,7 +16,7 @@ use system::process_tasks::{CommandSession, ProcessTaskError, TaskCommand, TaskP
 
 use super::folder::{ProcessLaunch, RunningRecord};
 use super::program::{ProcessUser, Program};
-use super::setup::{self, ProcessSetupError};
+use super::setup;
 use super::task_state::{self, ProcessTaskState};
 use super::user::{self, TaskUser};
 use super::{ProcessRuntime, session, signal, supervisor, usage};
@@ -75,7 +75,7 @@ impl ProcessRuntime {
     /// certain that the process still exists.
     pub async fn send_signal(&self, task: TaskId, signal: &str) -> Result<(), ProcessTaskError> {
         let order = supervisor::signal_order(
-            signal::parse(signal).map_err(|error| ProcessTaskError::Invalid(error.to_string()))?,
+            signal::parse(signal).map_err(|error| ProcessTaskError::Invalid(format!("{error:#}")))?,
         );
         let folder = self.inner.folder(task);
         let sent = blocking(move || folder.send_order(&order).map_err(task_state::run_error)).await?;
@@ -103,7 +103,7 @@ impl ProcessRuntime {
 fn command_program(
     mut program: Program,
     command: &TaskCommand,
-    find_user: impl FnOnce(&str) -> Result<TaskUser, ProcessSetupError>,
+    find_user: impl FnOnce(&str) -> anyhow::Result<TaskUser>,
 ) -> Result<Program, ProcessTaskError> {
     if command.command.first().is_none_or(String::is_empty) {
         return Err(ProcessTaskError::Invalid("no exec command specified".into()));
@@ -117,7 +117,7 @@ fn command_program(
     }
     if !command.user.is_empty() {
         let wanted =
-            find_user(&command.user).map_err(|error| ProcessTaskError::Invalid(error.to_string()))?;
+            find_user(&command.user).map_err(|error| ProcessTaskError::Invalid(format!("{error:#}")))?;
         program.identity = permitted_identity(own, program.identity, &wanted).ok_or_else(|| {
             ProcessTaskError::Forbidden(format!(
                 "a command cannot run as user '{}', because its task does not run as root. Omit --user",
@@ -191,7 +191,7 @@ mod tests {
         }
     }
 
-    fn no_user(name: &str) -> Result<TaskUser, ProcessSetupError> {
+    fn no_user(name: &str) -> anyhow::Result<TaskUser> {
         panic!("unexpected search for the user '{name}'")
     }
 

@@ -33,11 +33,6 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 /// Period in microseconds over which the kernel measures the processor time of a control group.
 const PERIOD: i64 = 100_000;
 
-model::message_error! {
-    /// Why the parent of the tasks' control groups could not be created.
-    struct CreateCgroupError;
-}
-
 /// A task's control group in one hierarchy. The supervisor creates it and applies its settings before the task starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskCgroup {
@@ -200,7 +195,7 @@ impl CgroupHierarchy {
         match own.zip(top) {
             Some(((_, own), top)) => match create_v2_parent(own, &top.point) {
                 Ok(parent) => CgroupHierarchy::V2(parent),
-                Err(error) => CgroupHierarchy::None { reason: error.to_string() },
+                Err(error) => CgroupHierarchy::None { reason: format!("{error:#}") },
             },
             None => CgroupHierarchy::None { reason: "the daemon cannot write to any control group".into() },
         }
@@ -358,8 +353,8 @@ impl<'a> CgroupMount<'a> {
 /// Creates the parent folder for the tasks' control groups in version 2, directly below `top`, where the hierarchy is
 /// mounted. The folder is not in `own`, the daemon's control group, because systemd could then not restart the daemon
 /// while tasks are running.
-fn create_v2_parent(own: &Path, top: &Path) -> Result<PathBuf, CreateCgroupError> {
-    let refused = |error: io::Error| CreateCgroupError(format!("{}: {error}", top.display()));
+fn create_v2_parent(own: &Path, top: &Path) -> anyhow::Result<PathBuf> {
+    let refused = |error: io::Error| anyhow::Error::new(error).context(top.display().to_string());
     let reason = match create_parent(top) {
         Ok(parent) => return Ok(parent),
         Err(error) => refused(error),
@@ -531,13 +526,15 @@ mod tests {
         let all = "cpuset cpu io memory pids\n";
         let (top, unit) = (group("top", all), group("top/system.slice/swarm.service", all));
         let expected = top.join("swarm");
-        assert_eq!(create_v2_parent(&unit, &top), Ok(expected.clone()));
+        assert_eq!(create_v2_parent(&unit, &top).unwrap(), expected);
         for enabled in [&top, &expected] {
             let controllers = fs::read_to_string(enabled.join("cgroup.subtree_control")).unwrap();
             assert_eq!(controllers, "+cpu +memory +pids");
         }
         let bare = group("bare", "io\n");
-        assert!(create_v2_parent(&unit, &bare).unwrap_err().to_string().contains("are not all available"));
+        assert!(
+            format!("{:#}", create_v2_parent(&unit, &bare).unwrap_err()).contains("are not all available")
+        );
         assert_eq!(fs::read_dir(&unit).unwrap().count(), 2, "the unit's group must not be changed");
     }
 

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::process::{Child, ExitCode, Stdio};
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use model::limits::{PROCESS_COMMAND_OUTPUT_BYTES_MAX, PROCESS_KILL_WAIT};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signalfd::SignalFd;
@@ -19,8 +20,8 @@ use nix::unistd::Pid;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::ENTRY;
-use super::process_tree::{self, SuperviseError};
-use super::program::{self, Program, SpawnError, humantime};
+use super::process_tree;
+use super::program::{self, Program, humantime};
 use crate::runtime::{CommandResult, RunError};
 
 /// Exit code of a command that could not be executed, as in shells.
@@ -85,27 +86,23 @@ pub fn helper_main() -> ExitCode {
     match supervise() {
         Ok(code) => ExitCode::from(code),
         Err(reason) => {
-            let _ = io::Write::write_all(&mut io::stdout(), reason.to_string().as_bytes());
+            let _ = io::Write::write_all(&mut io::stdout(), format!("{reason:#}").as_bytes());
             ExitCode::from(NOT_RUN)
         }
     }
 }
 
-fn supervise() -> Result<u8, SuperviseError> {
+fn supervise() -> anyhow::Result<u8> {
     let mut line = Vec::new();
     let input = io::stdin();
-    input.lock().read_until(b'\n', &mut line).map_err(|error| format!("cannot read the command: {error}"))?;
-    let program: Program =
-        serde_json::from_slice(&line).map_err(|error| format!("cannot read the command: {error}"))?;
+    input.lock().read_until(b'\n', &mut line).context("cannot read the command")?;
+    let program: Program = serde_json::from_slice(&line).context("cannot read the command")?;
     drop(line);
     let signals = process_tree::become_supervisor(c"swarm-command")?;
     let both = || io::stdout().as_fd().try_clone_to_owned().map(Stdio::from);
     let output = both().and_then(|stdout| Ok((stdout, both()?)));
-    let (stdout, stderr) = output.map_err(|error| format!("cannot redirect the output: {error}"))?;
-    let child = program::spawn(&program, stdout, stderr).map_err(|error| match error {
-        SpawnError::Busy(_) => error.to_string(),
-        SpawnError::Refused(reason) => reason,
-    })?;
+    let (stdout, stderr) = output.context("cannot redirect the output")?;
+    let child = program::spawn(&program, stdout, stderr)?;
     // Any event means that the daemon has closed the pipe.
     supervise_until_disconnected(&child, &signals, PollFd::new(input.as_fd(), PollFlags::POLLIN))
 }
@@ -117,8 +114,9 @@ pub fn supervise_until_disconnected(
     child: &Child,
     signals: &SignalFd,
     connection: PollFd<'_>,
-) -> Result<u8, SuperviseError> {
-    let first = Pid::from_raw(i32::try_from(child.id()).map_err(|_| "the process ID is out of range")?);
+) -> anyhow::Result<u8> {
+    let first =
+        Pid::from_raw(i32::try_from(child.id()).map_err(|_| anyhow!("the process ID is out of range"))?);
     let mut polled = [PollFd::new(signals.as_fd(), PollFlags::POLLIN), connection];
     let mut ending = None;
     let mut over = false;

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
+use anyhow::anyhow;
 use model::object::TaskId;
 use model::object::container::HealthCheck;
 use tokio::net::unix::pipe::Receiver;
@@ -188,9 +189,9 @@ fn outcome(result: Result<CommandResult, RunError>) -> HealthCheckResult {
     match result {
         Ok(CommandResult { code: 0, .. }) => Ok(()),
         Ok(CommandResult { code, output }) => match output.trim() {
-            "" => Err(format!("exit code {code}").into()),
-            output => Err(format!("exit code {code}: {output}").into()),
+            "" => Err(anyhow!("exit code {code}")),
+            output => Err(anyhow!("exit code {code}: {output}")),
         },
-        Err(error) => Err(error.to_string().into()),
+        Err(error) => Err(error.into()),
     }
 }

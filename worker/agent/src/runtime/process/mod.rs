@@ -309,11 +309,14 @@ impl ProcessRuntimeState {
         let mut book = self.ports.lock().expect("no holder panics");
         let ports = book
             .assign(setup.task, &setup.ports)
-            .map_err(|error| RunError::Temporary(error.to_string().into()))?;
+            .map_err(|error| RunError::Temporary(format!("{error:#}").into()))?;
         let address = book.assign_address(setup.task);
-        let files = self.files.process_folders(setup)?;
+        let files = self
+            .files
+            .process_folders(setup)
+            .map_err(|error| RunError::Fatal(format!("{error:#}").into()))?;
         let launch = setup::launch(setup, folder, (ports, address), plan, &files)
-            .map_err(|error| RunError::Fatal(error.to_string().into()))?;
+            .map_err(|error| RunError::Fatal(format!("{error:#}").into()))?;
         drop(book);
         folder.create().map_err(task_state::run_error)?;
         if let Some(identity) = &launch.program.identity {
@@ -362,7 +365,7 @@ impl ProcessRuntimeState {
         let folder = self.folder(setup.task);
         for signal in signals {
             let order = supervisor::signal_order(
-                signal::parse(&signal).map_err(|error| RunError::Fatal(error.to_string().into()))?,
+                signal::parse(&signal).map_err(|error| RunError::Fatal(format!("{error:#}").into()))?,
             );
             let folder = folder.clone();
             if !blocking(move || folder.send_order(&order).map_err(task_state::run_error)).await? {

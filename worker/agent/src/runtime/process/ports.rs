@@ -5,16 +5,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
+use anyhow::{Context, anyhow};
 use model::object::TaskId;
 use model::object::ports::{PortConfig, PortProtocol};
 
 /// Maximum number of attempts to find a free host port for a process task.
 const PROCESS_PORT_TRIES_MAX: u32 = 64;
-
-model::message_error! {
-    /// Why no free port could be assigned to a process task.
-    pub struct AssignPortError;
-}
 
 #[derive(Debug, Default)]
 pub struct PortAllocator {
@@ -53,11 +49,7 @@ impl PortAllocator {
 
     /// Assigns ports to a task, with a free port number for each port that requests none. The task binds its ports
     /// later, so each number stays reserved for the task, even if no program uses it yet.
-    pub fn assign(
-        &mut self,
-        task: TaskId,
-        requested: &[PortConfig],
-    ) -> Result<Vec<PortConfig>, AssignPortError> {
+    pub fn assign(&mut self, task: TaskId, requested: &[PortConfig]) -> anyhow::Result<Vec<PortConfig>> {
         let mut ports = requested.to_vec();
         for port in &mut ports {
             if port.published == 0 {
@@ -68,15 +60,14 @@ impl PortAllocator {
         Ok(ports)
     }
 
-    fn free(&self, protocol: PortProtocol) -> Result<u16, AssignPortError> {
+    fn free(&self, protocol: PortProtocol) -> anyhow::Result<u16> {
         for _ in 0..PROCESS_PORT_TRIES_MAX {
-            let port =
-                unused(protocol).map_err(|error| format!("cannot find a free {protocol} port: {error}"))?;
+            let port = unused(protocol).with_context(|| format!("cannot find a free {protocol} port"))?;
             if !self.assigned.contains_key(&(protocol, port)) {
                 return Ok(port);
             }
         }
-        Err(format!("cannot find a free {protocol} port: all candidates are already assigned").into())
+        Err(anyhow!("cannot find a free {protocol} port: all candidates are already assigned"))
     }
 }
 

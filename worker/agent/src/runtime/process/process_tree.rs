@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context;
 use model::limits::{PROCESS_KILL_POLL, PROCESS_KILL_WAIT};
 use model::time::Clock;
 use nix::errno::Errno;
@@ -23,24 +24,18 @@ use crate::machine::procfs;
 const EVENTS: [Signal; 5] =
     [Signal::SIGCHLD, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
 
-model::message_error! {
-    /// Why a helper process cannot supervise a task or a command.
-    pub struct SuperviseError;
-}
-
 /// Turns this process into a supervisor. Must be called before this process starts other ones. Returns a file
 /// descriptor from which the supervisor reads the signals that it receives.
-pub fn become_supervisor(name: &std::ffi::CStr) -> Result<SignalFd, SuperviseError> {
-    let tried = |what: &str, error: Errno| SuperviseError(format!("{what}: {error}"));
+pub fn become_supervisor(name: &std::ffi::CStr) -> anyhow::Result<SignalFd> {
     let _ = nix::unistd::setsid(); // fails if this process already leads a session, which is sufficient
     let _ = nix::sys::prctl::set_name(name); // the name that `ps` shows
-    std::env::set_current_dir("/").map_err(|error| format!("cannot leave the current folder: {error}"))?;
-    nix::sys::prctl::set_child_subreaper(true).map_err(|error| tried("cannot become a subreaper", error))?;
+    std::env::set_current_dir("/").context("cannot leave the current folder")?;
+    nix::sys::prctl::set_child_subreaper(true).context("cannot become a subreaper")?;
     let mut events = SigSet::empty();
     EVENTS.into_iter().for_each(|signal| events.add(signal));
-    events.thread_block().map_err(|error| tried("cannot block signals", error))?;
+    events.thread_block().context("cannot block signals")?;
     SignalFd::with_flags(&events, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
-        .map_err(|error| tried("cannot receive signals", error))
+        .context("cannot receive signals")
 }
 
 /// Reads all pending signals. Returns `true` if one of them requests the end of this process.

@@ -20,6 +20,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
+use anyhow::Context;
 use futures_util::FutureExt;
 use nix::poll::{PollFd, PollFlags};
 use nix::sys::signal::{Signal, kill};
@@ -30,7 +31,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Child;
 
 use super::folder::TaskFolder;
-use super::process_tree::{self, SuperviseError};
+use super::process_tree;
 use super::program::{self, LaunchError, Program};
 use super::terminal::{self, Terminal, TerminalOutput};
 use super::{ENTRY, command, live};
@@ -122,24 +123,24 @@ pub fn helper_main() -> ExitCode {
     match supervise() {
         Ok(code) => ExitCode::from(code),
         Err(reason) => {
-            let _ = writeln!(io::stderr(), "{reason}");
+            let _ = writeln!(io::stderr(), "{reason:#}");
             ExitCode::from(NOT_EXECUTABLE)
         }
     }
 }
 
-fn supervise() -> Result<u8, SuperviseError> {
+fn supervise() -> anyhow::Result<u8> {
     let signals = process_tree::become_supervisor(c"swarm-command")?;
     let child = Command::new("/proc/self/exe")
         .arg0("swarm")
         .args([ENTRY, "session-program"])
         .env_clear()
         .spawn()
-        .map_err(|error| format!("cannot create a process for the command: {error}"))?;
+        .context("cannot create a process for the command")?;
     // Close the input in this helper process, so that only the command has it open. The daemon then notices when the
     // command closes its input.
-    let nothing = File::open("/dev/null").map_err(|error| format!("cannot open /dev/null: {error}"))?;
-    nix::unistd::dup2_stdin(&nothing).map_err(|error| format!("cannot close standard input: {error}"))?;
+    let nothing = File::open("/dev/null").context("cannot open /dev/null")?;
+    nix::unistd::dup2_stdin(&nothing).context("cannot close standard input")?;
     // Request no events, so that `poll` only reports when the daemon, which reads this pipe, has closed it.
     let output = io::stdout();
     command::supervise_until_disconnected(&child, &signals, PollFd::new(output.as_fd(), PollFlags::empty()))

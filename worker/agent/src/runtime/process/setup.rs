@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, anyhow, bail};
 use model::limits::PROCESS_STOP_GRACE;
 use model::object::TaskSpec;
 use model::object::container::{ContainerExtensions, ContainerSpec, DriverConfig, HealthCheck, Privileges};
@@ -31,11 +32,6 @@ const PROCESS_LOG_FILES: u32 = 3;
 /// Default value of `PATH` for process tasks.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-model::message_error! {
-    /// Why a setting of a process task is invalid or unsupported on this node.
-    pub struct ProcessSetupError;
-}
-
 /// Returns the environment variable that identifies all processes of a task, even if they leave its session.
 pub fn marker(task: &str) -> (String, String) {
     ("SWARM_TASK_ID".into(), task.into())
@@ -53,18 +49,18 @@ pub fn launch(
     (ports, address): (Vec<PortConfig>, Ipv4Addr),
     plan: CgroupPlan,
     files: &[(&'static str, PathBuf)],
-) -> Result<ProcessLaunch, ProcessSetupError> {
+) -> anyhow::Result<ProcessLaunch> {
     let spec = &setup.spec.container;
     let refused = unsupported_settings(&setup.spec);
     if !refused.is_empty() {
-        return Err(format!("process tasks do not support: {}", refused.join(", ")).into());
+        bail!("process tasks do not support: {}", refused.join(", "));
     }
     let command = [spec.command.as_slice(), &spec.args].concat();
     if command.first().is_none_or(String::is_empty) {
-        return Err("a process task needs a command: the program to run".into());
+        bail!("a process task needs a command: the program to run");
     }
     if !spec.dir.is_empty() && !Path::new(&spec.dir).is_absolute() {
-        return Err(format!("the working folder '{}' is not an absolute path", spec.dir).into());
+        bail!("the working folder '{}' is not an absolute path", spec.dir);
     }
     let owner = user::find(&spec.user, &spec.groups)?;
     let (bare, limiting): (Vec<&TaskCgroup>, Vec<&TaskCgroup>) =
@@ -218,39 +214,38 @@ fn environment(
 
 /// Returns the limits of the task's log, or `None` if its output is discarded. The daemon stores the logs of process
 /// tasks itself, so only the names of Docker's simple log drivers and their size options are supported.
-fn log_bounds(driver: Option<&DriverConfig>) -> Result<Option<LogBounds>, ProcessSetupError> {
+fn log_bounds(driver: Option<&DriverConfig>) -> anyhow::Result<Option<LogBounds>> {
     let mut bounds = LogBounds { file_bytes: PROCESS_LOG_FILE_BYTES, files: PROCESS_LOG_FILES };
     let Some(driver) = driver else { return Ok(Some(bounds)) };
     match driver.name.as_str() {
         "" | "local" | "json-file" => {}
         "none" => return Ok(None),
-        other => return Err(format!("process tasks do not support the log driver '{other}'").into()),
+        other => bail!("process tasks do not support the log driver '{other}'"),
     }
     for (name, value) in &driver.options {
         let wrong = || format!("log option {name}: invalid value '{value}'");
         match name.as_str() {
             "max-size" => {
                 let bytes = model::size::parse(value).ok().filter(|bytes| *bytes > 0);
-                bounds.file_bytes = bytes.ok_or_else(wrong)?.unsigned_abs();
+                bounds.file_bytes = bytes.with_context(wrong)?.unsigned_abs();
             }
             "max-file" => {
-                bounds.files = value.parse().ok().filter(|files| *files > 0).ok_or_else(wrong)?;
+                bounds.files = value.parse().ok().filter(|files| *files > 0).with_context(wrong)?;
             }
-            other => return Err(format!("process tasks do not support the log option '{other}'").into()),
+            other => bail!("process tasks do not support the log option '{other}'"),
         }
     }
     Ok(Some(bounds))
 }
 
-fn health(check: Option<&HealthCheck>) -> Result<Option<HealthCheck>, ProcessSetupError> {
+fn health(check: Option<&HealthCheck>) -> anyhow::Result<Option<HealthCheck>> {
     let Some(check) = check else { return Ok(None) };
     match check.test.first().map(String::as_str) {
         None | Some("NONE") => Ok(None),
         Some("CMD") if check.test.len() > 1 => Ok(Some(check.clone())),
         Some("CMD-SHELL") if check.test.len() == 2 => Ok(Some(check.clone())),
         Some(_) => {
-            Err(format!("health check must be [CMD, program, …] or [CMD-SHELL, line], not {:?}", check.test)
-                .into())
+            Err(anyhow!("health check must be [CMD, program, …] or [CMD-SHELL, line], not {:?}", check.test))
         }
     }
 }
@@ -292,13 +287,13 @@ pub mod tests {
         }
     }
 
-    fn launched(setup: &TaskSetup) -> Result<ProcessLaunch, ProcessSetupError> {
+    fn launched(setup: &TaskSetup) -> anyhow::Result<ProcessLaunch> {
         let files = [("SWARM_SECRETS_DIR", "/run/x/secrets".into())];
         let given = (setup.ports.clone(), Ipv4Addr::new(127, 128, 0, 1));
         launch(setup, &TaskFolder::new("/tasks/x".into()), given, CgroupPlan::default(), &files)
     }
 
-    fn runs(change: impl FnOnce(&mut ContainerSpec)) -> Result<ProcessLaunch, ProcessSetupError> {
+    fn runs(change: impl FnOnce(&mut ContainerSpec)) -> anyhow::Result<ProcessLaunch> {
         let mut container = ContainerSpec { command: vec!["run".into()], ..ContainerSpec::default() };
         change(&mut container);
         launched(&task(container))
@@ -322,7 +317,7 @@ pub mod tests {
     #[test]
     fn invalid_settings_are_rejected_before_start() {
         let ulimit = container::Ulimit { name: "wishes".into(), soft: 1, hard: 1 };
-        let cases: [(&str, Result<ProcessLaunch, ProcessSetupError>); 6] = [
+        let cases: [(&str, anyhow::Result<ProcessLaunch>); 6] = [
             ("needs a command", runs(|spec| spec.command.clear())),
             ("not an absolute path", runs(|spec| spec.dir = "here".into())),
             ("user 'nosuchuser' does not exist", runs(|spec| spec.user = "nosuchuser".into())),
@@ -401,9 +396,10 @@ pub mod tests {
         let driver = |name: &str, options: &[(&str, &str)]| {
             let options = options.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
             log_bounds(Some(&DriverConfig { name: name.into(), options }))
+                .map_err(|error| format!("{error:#}"))
         };
         let bounds = |file_bytes, files| Ok(Some(LogBounds { file_bytes, files }));
-        assert_eq!(log_bounds(None), bounds(PROCESS_LOG_FILE_BYTES, PROCESS_LOG_FILES));
+        assert_eq!(Ok(log_bounds(None).unwrap()), bounds(PROCESS_LOG_FILE_BYTES, PROCESS_LOG_FILES));
         assert_eq!(driver("none", &[]), Ok(None));
         assert_eq!(driver("json-file", &[("max-size", "64k"), ("max-file", "5")]), bounds(64 << 10, 5));
         for (name, options) in [

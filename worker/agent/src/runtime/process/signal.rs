@@ -2,16 +2,15 @@
 
 use std::str::FromStr;
 
+use anyhow::anyhow;
 use nix::sys::signal::Signal;
 
-use super::setup::ProcessSetupError;
-
 /// Parses a signal such as `SIGTERM`, `TERM`, `term` or `15`. An empty text means SIGTERM.
-pub fn parse(text: &str) -> Result<Signal, ProcessSetupError> {
+pub fn parse(text: &str) -> anyhow::Result<Signal> {
     if text.is_empty() {
         return Ok(Signal::SIGTERM);
     }
-    let unknown = || format!("invalid stop signal '{text}'").into();
+    let unknown = || anyhow!("invalid stop signal '{text}'");
     if let Ok(number) = text.parse::<i32>() {
         return Signal::try_from(number).map_err(|_| unknown());
     }

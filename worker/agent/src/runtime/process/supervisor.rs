@@ -154,7 +154,7 @@ impl Supervisor {
             SupervisorResponse::Busy(format!("cannot read the task's variables: {error}"))
         })?;
         let signals = process_tree::become_supervisor(c"swarm-task")
-            .map_err(|error| SupervisorResponse::Busy(error.to_string()))?;
+            .map_err(|error| SupervisorResponse::Busy(format!("{error:#}")))?;
         let log = launch.log.map(|bounds| LogWriter::open(folder.log(), bounds)).transpose();
         let log =
             log.map_err(|error| SupervisorResponse::Busy(format!("cannot open the task's log: {error}")))?;

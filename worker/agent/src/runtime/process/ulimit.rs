@@ -1,10 +1,10 @@
 //! Converts the ulimits of a service, as set with `docker service create --ulimit`, to resource limits of a process.
 
+use anyhow::bail;
 use model::object::container;
 use nix::sys::resource::Resource;
 
 use super::program::ProcessUlimit;
-use super::setup::ProcessSetupError;
 
 /// Returns the kernel's resource limit with this name.
 pub fn resource(name: &str) -> Option<Resource> {
@@ -30,16 +30,16 @@ pub fn resource(name: &str) -> Option<Resource> {
 }
 
 /// Checks a ulimit and converts it. As in Docker, -1 means unlimited, and a missing hard limit equals the soft limit.
-pub fn checked(requested: &container::Ulimit) -> Result<ProcessUlimit, ProcessSetupError> {
+pub fn checked(requested: &container::Ulimit) -> anyhow::Result<ProcessUlimit> {
     if resource(&requested.name).is_none() {
-        return Err(format!("unknown ulimit '{}'", requested.name).into());
+        bail!("unknown ulimit '{}'", requested.name);
     }
     let amount = |value: i64| u64::try_from(value).ok();
     let hard = if requested.hard == 0 { requested.soft } else { requested.hard };
     let soft = amount(requested.soft);
     let hard = amount(hard);
     if hard.is_some_and(|hard| soft.is_none_or(|soft| soft > hard)) {
-        return Err(format!("ulimit {}: the soft limit exceeds the hard limit", requested.name).into());
+        bail!("ulimit {}: the soft limit exceeds the hard limit", requested.name);
     }
     Ok(ProcessUlimit { name: requested.name.clone(), soft, hard })
 }

@@ -2,10 +2,10 @@
 
 use std::ffi::CString;
 
+use anyhow::{Context, anyhow, bail};
 use nix::unistd::{Gid, Group, Uid, User};
 
 use super::program::ProcessUser;
-use super::setup::ProcessSetupError;
 
 /// User of a task, with the user's name and home folder. `identity` is `None` if the task runs as the daemon's user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,14 +17,14 @@ pub struct TaskUser {
 
 /// Resolves `user` or `user:group`, given as names or IDs, and additional groups. An empty `user` means the daemon's
 /// user.
-pub fn find(user: &str, further: &[String]) -> Result<TaskUser, ProcessSetupError> {
+pub fn find(user: &str, further: &[String]) -> anyhow::Result<TaskUser> {
     let us = Uid::effective();
     let (name, group) = user.split_once(':').map_or((user, None), |(name, group)| (name, Some(group)));
     let entry = if name.is_empty() { by_number(us.as_raw())? } else { by_name(name)? };
     let number = match (&entry, name) {
         (Some(entry), _) => entry.uid.as_raw(),
         (None, "") => us.as_raw(),
-        (None, name) => name.parse().map_err(|_| format!("user '{name}' does not exist on this node"))?,
+        (None, name) => name.parse().map_err(|_| anyhow!("user '{name}' does not exist on this node"))?,
     };
     let group = match (group, &entry) {
         (Some(group), _) => group_number(group)?,
@@ -33,9 +33,7 @@ pub fn find(user: &str, further: &[String]) -> Result<TaskUser, ProcessSetupErro
         // A user ID that is unknown on this node has no default group. The Docker Engine would use the root group,
         // which is risky.
         (None, None) => {
-            return Err(
-                format!("user {number} has no group on this node: specify one as {number}:<group>").into()
-            );
+            bail!("user {number} has no group on this node: specify one as {number}:<group>");
         }
     };
     let mut groups = further.iter().map(|group| group_number(group)).collect::<Result<Vec<_>, _>>()?;
@@ -49,9 +47,9 @@ pub fn find(user: &str, further: &[String]) -> Result<TaskUser, ProcessSetupErro
         return Ok(owner(None));
     }
     if !us.is_root() {
-        return Err(format!(
+        bail!(
             "only a daemon that runs as root can run a task as user '{user}' or with additional groups, but this daemon runs as user {us}"
-        ).into());
+        );
     }
     if let Some(entry) = &entry {
         groups.extend(groups_of(entry));
@@ -61,8 +59,8 @@ pub fn find(user: &str, further: &[String]) -> Result<TaskUser, ProcessSetupErro
     Ok(owner(Some(ProcessUser { user: number, group, groups })))
 }
 
-fn by_name(name: &str) -> Result<Option<User>, ProcessSetupError> {
-    let found = User::from_name(name).map_err(|error| format!("cannot look up user '{name}': {error}"))?;
+fn by_name(name: &str) -> anyhow::Result<Option<User>> {
+    let found = User::from_name(name).with_context(|| format!("cannot look up user '{name}'"))?;
     match (found, name.parse()) {
         (Some(user), _) => Ok(Some(user)),
         (None, Ok(number)) => by_number(number),
@@ -70,18 +68,16 @@ fn by_name(name: &str) -> Result<Option<User>, ProcessSetupError> {
     }
 }
 
-fn by_number(number: u32) -> Result<Option<User>, ProcessSetupError> {
-    User::from_uid(Uid::from_raw(number))
-        .map_err(|error| format!("cannot look up user {number}: {error}").into())
+fn by_number(number: u32) -> anyhow::Result<Option<User>> {
+    User::from_uid(Uid::from_raw(number)).with_context(|| format!("cannot look up user {number}"))
 }
 
-fn group_number(group: &str) -> Result<u32, ProcessSetupError> {
-    let found =
-        Group::from_name(group).map_err(|error| format!("cannot look up group '{group}': {error}"))?;
+fn group_number(group: &str) -> anyhow::Result<u32> {
+    let found = Group::from_name(group).with_context(|| format!("cannot look up group '{group}'"))?;
     match (found, group.parse()) {
         (Some(found), _) => Ok(found.gid.as_raw()),
         (None, Ok(number)) => Ok(number),
-        (None, Err(_)) => Err(format!("group '{group}' does not exist on this node").into()),
+        (None, Err(_)) => Err(anyhow!("group '{group}' does not exist on this node")),
     }
 }
 

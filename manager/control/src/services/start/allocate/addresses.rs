@@ -27,9 +27,15 @@ use super::space::AddressSpace;
 use crate::services::pass::PlanningPass;
 use crate::services::pass::context::ServiceContext;
 
-model::message_error! {
-    /// Why a network cannot provide an address.
-    pub struct AllocateAddressError;
+/// Why a network cannot provide an address.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AllocateAddressError {
+    #[error("the fixed address {0} is still in use by another service or container")]
+    InUse(IpAddr),
+    #[error("network {network} has no free address: all {all} are given out")]
+    Exhausted { network: String, all: u128 },
+    #[error("network {0} no longer exists")]
+    NetworkRemoved(NetworkId),
 }
 
 #[derive(Debug, Default)]
@@ -127,7 +133,7 @@ impl AddressAllocator {
         }
         self.wait(holder, lacking.as_ref().map(|(network, _)| *network));
         if let Some((_, reason)) = lacking {
-            pass.because(service.id, None, reason);
+            pass.because(service.id, None, reason.to_string());
         }
         if assigned != service.virtual_ips {
             context.edit(pass, |service| service.virtual_ips = assigned);
@@ -144,13 +150,13 @@ impl AddressAllocator {
         if let Some(address) = fixed_address(pass.tables(), service.spec(), network) {
             let is_other = |holder: AddressHolder| holder != AddressHolder::Service(service.id);
             let is_taken = holders(pass, network, address).any(is_other);
-            return if is_taken { Err(fixed_address_in_use(address).into()) } else { Ok(address) };
+            return if is_taken { Err(AllocateAddressError::InUse(address)) } else { Ok(address) };
         }
         // After a rollback, another service can request the address that this service has kept.
         let is_requested = |address| pass.tables().addresses().requesters(address).next().is_some();
         let kept = service.virtual_ips.iter().find(|(of, address)| *of == network && !is_requested(*address));
         let address = kept.map(|(_, address)| *address).or_else(|| self.next(pass, network));
-        address.ok_or_else(|| no_address(pass.tables(), network).into())
+        address.ok_or_else(|| no_address(pass.tables(), network))
     }
 
     /// Assigns addresses to new tasks, and to services and tasks that can use released addresses. Returns the tasks
@@ -199,7 +205,7 @@ impl AddressAllocator {
             let fixed = fixed_address(pass.tables(), &spec, network);
             let address =
                 match fixed.filter(|fixed| is_of_others(pass.tables(), task.service, network, *fixed)) {
-                    Some(fixed) => Err(fixed_address_in_use(fixed)),
+                    Some(fixed) => Err(AllocateAddressError::InUse(fixed)),
                     None => self.next(pass, network).ok_or_else(|| no_address(pass.tables(), network)),
                 };
             match address {
@@ -207,7 +213,7 @@ impl AddressAllocator {
                 Err(_) if ingress == Some(network) => {}
                 Err(reason) => {
                     self.wait(holder, Some(network));
-                    pass.draft.edit_task(id, |task| task.status.error = TaskError::from(reason));
+                    pass.draft.edit_task(id, |task| task.status.error = TaskError::from(reason.to_string()));
                     return false;
                 }
             }
@@ -284,7 +290,7 @@ pub fn free_address(tables: &Tables, network: &Network, seed: u128) -> Result<Ip
     let index = tables.addresses();
     let is_taken =
         |address| index.holder((network.id, address)).is_some() || index.requesters(address).next().is_some();
-    space.next(space.address_from_seed(seed), is_taken).ok_or_else(|| no_address(tables, network.id).into())
+    space.next(space.address_from_seed(seed), is_taken).ok_or_else(|| no_address(tables, network.id))
 }
 
 /// Returns the holders of an address at the start of the pass and now.
@@ -310,23 +316,17 @@ fn is_of_others(tables: &Tables, service: ServiceId, network: NetworkId, address
     })
 }
 
-fn fixed_address_in_use(address: IpAddr) -> String {
-    format!("the fixed address {address} is still in use by another service or container")
-}
-
-/// Returns `true` if the task should run but cannot be assigned to a node yet, because it has no addresses or its
-/// service must wait for another service.
 fn lacks(task: &Task) -> bool {
     task.status.state == TaskState::New && task.should_run()
 }
 
 /// Describes why no address is available on a network.
-pub fn no_address(tables: &Tables, network: NetworkId) -> String {
+pub fn no_address(tables: &Tables, network: NetworkId) -> AllocateAddressError {
     match tables.networks.get(network) {
         Some(network) => {
             let all = AddressSpace::of(&network.subnets).capacity();
-            format!("network {} has no free address: all {all} are given out", network.spec.name)
+            AllocateAddressError::Exhausted { network: network.spec.name.clone(), all }
         }
-        None => format!("network {network} no longer exists"),
+        None => AllocateAddressError::NetworkRemoved(network),
     }
 }

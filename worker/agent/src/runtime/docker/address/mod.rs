@@ -18,6 +18,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::Context;
 use bollard::models::ContainerInspectResponse;
 use model::limits::ENGINE_CALL_TIME_MAX;
 use tokio::sync::oneshot;
@@ -29,7 +30,6 @@ use self::process::{ContainerProcess, Suspension, starting_processes};
 use self::scripts::BridgeLink;
 use super::engine::{EngineCallKind, EngineClient};
 use super::names;
-use crate::machine::program::NetworkSetupError;
 use crate::runtime::{ClusterAddress, RunError};
 
 mod process;
@@ -100,12 +100,12 @@ impl ContainerAddresses {
     async fn add(&self, process: &ContainerProcess, hosts: &Path, register: impl FnOnce(IpAddr)) {
         let add = async {
             let routes = process.run(&["ip", "-json", "-4", "route"], "").await?;
-            let link = BridgeLink::parse(&routes, self.gateway).ok_or("no route to the node")?;
+            let link = BridgeLink::parse(&routes, self.gateway).context("no route to the node")?;
             register(link.address.into());
             if let Err(error) = sources::restrict(process, &link, self.may_reach_metadata).await {
                 warn!(
                     container.id = self.container,
-                    error = error.to_string(),
+                    error = format!("{error:#}"),
                     "could not restrict container to its own address"
                 );
             }
@@ -122,12 +122,12 @@ impl ContainerAddresses {
             };
             let replaced: io::Result<()> =
                 timeout(HOSTS_ENTRY_WAIT, replace).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-            replaced.map_err(|error| NetworkSetupError(format!("cannot change {}: {error}", hosts.display())))
+            replaced.with_context(|| format!("cannot change {}", hosts.display()))
         };
         if let Err(error) = add.await {
             warn!(
                 container.id = self.container,
-                error = error.to_string(),
+                error = format!("{error:#}"),
                 "could not add cluster addresses to container"
             );
         }

@@ -15,7 +15,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 
-use crate::machine::program::{self, NetworkSetupError};
+use crate::machine::program;
 
 /// Mount points of the control groups of version 2, and of one controller of version 1.
 const HIERARCHIES: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/pids"];
@@ -120,7 +120,7 @@ impl ContainerProcess {
 
     /// Runs a program of the node in the container's network namespace. The program continues if this future is
     /// dropped, so that it does not leave a partial configuration.
-    pub async fn run(&self, arguments: &[&str], input: &str) -> Result<String, NetworkSetupError> {
+    pub async fn run(&self, arguments: &[&str], input: &str) -> anyhow::Result<String> {
         let namespace = format!("--net=/proc/{}/fd/{}", std::process::id(), self.namespace.as_raw_fd());
         program::run(Command::new("nsenter").arg(namespace).args(arguments), "util-linux", input).await
     }

@@ -7,6 +7,7 @@
 
 use std::net::Ipv4Addr;
 
+use anyhow::Context;
 use serde::Deserialize;
 use tokio::process::Command;
 use tokio::sync::Mutex;
@@ -15,7 +16,7 @@ use traffic::bridges::is_interface_of_node;
 use super::process::ContainerProcess;
 use super::scripts::BridgeLink;
 use crate::machine::nft;
-use crate::machine::program::{self, NetworkSetupError};
+use crate::machine::program;
 use crate::runtime::docker::metadata::EXEMPT_GROUP;
 
 const ALIAS_PREFIX: &str = "swarm ";
@@ -40,17 +41,17 @@ pub async fn restrict(
     process: &ContainerProcess,
     link: &BridgeLink,
     may_reach_metadata: bool,
-) -> Result<(), NetworkSetupError> {
+) -> anyhow::Result<()> {
     let own = parse(&process.run(&["ip", "-json", "link", "show", "dev", &link.interface], "").await?)?;
     let own = own.into_iter().next().and_then(|own| own.link_index.zip(own.address));
-    let (index, mac) = own.ok_or("the container has no link to the node")?;
+    let (index, mac) = own.context("the container has no link to the node")?;
     let _turn = TURN.lock().await;
     let mut links = list().await?;
     let port = links.iter_mut().find(|port| port.ifindex == index);
     let port = port.filter(|port| port.master.as_deref().is_some_and(is_interface_of_node));
-    let port = port.ok_or("the container is not connected to the bridge of a node")?;
+    let port = port.context("the container is not connected to the bridge of a node")?;
     if port.ifalias.is_none() {
-        let name = nix::net::if_::if_indextoname(index).map_err(|error| error.to_string())?;
+        let name = nix::net::if_::if_indextoname(index)?;
         let alias = format!("{ALIAS_PREFIX}{mac} {}", link.address);
         let group = if may_reach_metadata { EXEMPT_GROUP } else { 0 }.to_string();
         ip(&["link", "set", "dev", &name.to_string_lossy(), "alias", &alias, "group", &group]).await?;
@@ -61,7 +62,7 @@ pub async fn restrict(
 }
 
 /// Creates the rules for the containers at a bridge again, because other programs can delete them.
-pub async fn renew(bridge: &str) -> Result<(), NetworkSetupError> {
+pub async fn renew(bridge: &str) -> anyhow::Result<()> {
     let _turn = TURN.lock().await;
     nft::apply(&rules(bridge, &list().await?)).await
 }
@@ -70,16 +71,16 @@ pub async fn remove(bridge: &str) {
     let _ = nft::apply(&nft::delete_table("bridge", &table(bridge))).await; // the rules have no effect without the bridge
 }
 
-async fn list() -> Result<Vec<ListedLink>, NetworkSetupError> {
+async fn list() -> anyhow::Result<Vec<ListedLink>> {
     parse(&ip(&["-json", "link", "show"]).await?)
 }
 
-async fn ip(arguments: &[&str]) -> Result<String, NetworkSetupError> {
+async fn ip(arguments: &[&str]) -> anyhow::Result<String> {
     program::run(Command::new("ip").args(arguments), "iproute2", "").await
 }
 
-fn parse(listed: &str) -> Result<Vec<ListedLink>, NetworkSetupError> {
-    serde_json::from_str(listed).map_err(|error| format!("unexpected output of ip: {error}").into())
+fn parse(listed: &str) -> anyhow::Result<Vec<ListedLink>> {
+    serde_json::from_str(listed).context("unexpected output of ip")
 }
 
 fn table(bridge: &str) -> String {

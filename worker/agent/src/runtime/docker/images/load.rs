@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anyhow::{Context, anyhow, bail};
 use bollard::query_parameters::{ImportImageOptions, RemoveImageOptions, TagImageOptionsBuilder};
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
@@ -40,11 +41,6 @@ pub struct IncomingTransfer {
     pub from: NodeId,
     pub start: ImageTransferStart,
     pub stream: TransportStream,
-}
-
-model::message_error! {
-    /// Why the Docker Engine did not load an image.
-    struct ImageLoadError;
 }
 
 /// Receives the image with this content from the node `hostname`, and loads it into the engine of this node. Returns the
@@ -135,22 +131,22 @@ pub async fn load_archive(
         Ok(id) if find_image(engine, &id).await?.is_some() => Ok(id),
         outcome => {
             remove_unnamed(engine, &output).await;
-            let reason = outcome.err().unwrap_or_else(|| "it removed the image immediately".into());
-            Err(FetchError::NotLoaded { hostname: hostname.into(), reason: reason.to_string() })
+            let reason = outcome.err().unwrap_or_else(|| anyhow!("it removed the image immediately"));
+            Err(FetchError::NotLoaded { hostname: hostname.into(), reason: format!("{reason:#}") })
         }
     }
 }
 
 /// Returns the ID of the image that an engine has loaded. `output` is the text that the engine has sent. An engine with
 /// the containerd image store reports some errors only there.
-fn loaded_image(output: &[String]) -> Result<String, ImageLoadError> {
+fn loaded_image(output: &[String]) -> anyhow::Result<String> {
     let lines = || output.iter().flat_map(|text| text.lines());
     if let Some(error) = lines().find(|line| line.starts_with("Error ")) {
-        return Err(error.into());
+        bail!("{error}");
     }
     let ids = lines().filter_map(|line| line.strip_prefix("Loaded image ID: "));
     let id = ids.map(str::trim).find(|id| parse_digest(id).is_some());
-    id.map(str::to_owned).ok_or_else(|| format!("it reported {:?}", output.concat()).into())
+    id.map(str::to_owned).with_context(|| format!("it reported {:?}", output.concat()))
 }
 
 /// Writes the Prometheus metrics of the images that this node has received.

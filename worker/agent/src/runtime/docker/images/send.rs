@@ -1,5 +1,6 @@
 //! Sends an image of this node to another node, when a manager orders it.
 
+use anyhow::Context;
 use model::error_chain::Report;
 use model::limits::{FRAME_BYTES_MAX, IMAGE_MESSAGE_WAIT, IMAGE_SEND_TIME_MAX};
 use model::object::image::format_digest;
@@ -15,11 +16,6 @@ use super::ImageExchange;
 use super::copy::ArchiveCopy;
 use super::known::layers_of;
 use super::layers::LayerNames;
-
-model::message_error! {
-    /// Why an image could not be sent to another node.
-    struct ImageSendError;
-}
 
 impl ImageExchange {
     /// Carries out the order of a manager to send an image, and reports the result on the same stream.
@@ -41,7 +37,7 @@ impl ImageExchange {
         let Ok(_upload) = self.uploads.try_acquire() else { return ImageSendResult::Busy };
         match timeout(IMAGE_SEND_TIME_MAX, self.send_image(order, &image)).await {
             Ok(Ok(bytes)) => ImageSendResult::Sent { bytes },
-            Ok(Err(error)) => ImageSendResult::Failed { reason: error.to_string() },
+            Ok(Err(error)) => ImageSendResult::Failed { reason: Report(&*error).to_string() },
             Err(_) => ImageSendResult::Failed { reason: "the receiver is too slow".into() },
         }
     }
@@ -50,20 +46,18 @@ impl ImageExchange {
         &self,
         order: &ImageSendOrder,
         image: &bollard::models::ImageInspect,
-    ) -> Result<u64, ImageSendError> {
-        let report = |error: &(dyn std::error::Error + 'static)| Report(error).to_string();
-        let nodes = self.nodes.get().ok_or("the node is still starting")?;
-        let (peer, _) = (nodes.find)(order.to).ok_or_else(|| format!("node {} is unknown", order.to))?;
-        let mut stream =
-            (nodes.open)(peer, StreamKind::ImageTransfer).await.map_err(|error| report(&error))?;
+    ) -> anyhow::Result<u64> {
+        let nodes = self.nodes.get().context("the node is still starting")?;
+        let (peer, _) = (nodes.find)(order.to).with_context(|| format!("node {} is unknown", order.to))?;
+        let mut stream = (nodes.open)(peer, StreamKind::ImageTransfer).await?;
         let start = ImageTransferStart {
             ticket: order.ticket,
             image_bytes: image.size.and_then(|size| size.try_into().ok()).unwrap_or_default(),
             os: image.os.clone().unwrap_or_default(),
             architecture: image.architecture.clone().unwrap_or_default(),
         };
-        write_message(&mut stream.send, &start).await.map_err(|error| report(&error))?;
-        let client = self.engine.client().await.map_err(|error| report(&error))?;
+        write_message(&mut stream.send, &start).await?;
+        let client = self.engine.client().await?;
         // Export the image by its ID. If it has several names, the archive would otherwise contain all its versions.
         let id = image.id.clone().unwrap_or_else(|| format_digest(&order.content.id()));
         let copy = ArchiveCopy {
@@ -75,8 +69,8 @@ impl ImageExchange {
             progress: &|_| (),
             written: 0,
         };
-        let bytes = copy.run().await.map_err(|error| report(&error))?;
-        stream.send.shutdown().await.map_err(|error| report(&error))?;
+        let bytes = copy.run().await?;
+        stream.send.shutdown().await?;
         Ok(bytes)
     }
 }
