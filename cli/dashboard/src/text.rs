@@ -26,8 +26,8 @@ pub fn bytes(bytes: u64) -> String {
     let mut value = bytes as f64;
     let mut unit = 0;
     while value >= 1000.0 && unit + 1 < UNITS.len() {
-        value = value / 1024.0;
-        unit = unit + 1;
+        value /= 1024.0;
+        unit += 1;
     }
     let digits = usize::from(unit > 0 && value < 10.0);
     format!("{value:.digits$} {}", UNITS[unit])

@@ -355,7 +355,7 @@ impl ConnectTimes {
                 let part = ((rank - below as f64) / count as f64).clamp(0.0, 1.0);
                 return Duration::from_micros(begin + (part * (end - begin) as f64) as u64);
             }
-            below = below + count;
+            below += count;
             begin = end;
         }
         // The last bucket has no upper limit, so the result is its lower limit.

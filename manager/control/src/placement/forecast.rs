@@ -82,8 +82,8 @@ impl FreeResources {
                 }
                 let granted = entry.grants(&needs).unwrap_or_default();
                 entry.load.add(Some(&needs), &granted, true);
-                left = left - 1;
-                tasks = tasks + 1;
+                left -= 1;
+                tasks += 1;
             }
             let failure = explain_failure(&needs, &entry, node, tasks).filter(|_| left > 0)?;
             let nodes = rejected.entry(failure.filter).or_default();

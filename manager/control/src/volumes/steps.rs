@@ -131,7 +131,7 @@ pub fn advance(
         JobStep::Begin => {
             job.phase = VolumeJobPhase::Copying;
             job.since = now;
-            job.attempts = job.attempts + 1;
+            job.attempts += 1;
             job.sent_bytes = 0;
         }
         JobStep::Progress { sent_bytes, total_bytes } => {
