@@ -19,7 +19,8 @@ use model::object::{
 
 use fake::{FakeCluster, FakeHost, NOW, id_of};
 
-use api; // `fake.rs` refers to it
+#[allow(clippy::single_component_path_imports, reason = "`fake.rs` refers to `super::api`")]
+use api;
 use api::ApiHost;
 use store::{ObjectWrite, ProposedChange};
 use tokio::runtime::{Builder, Runtime};

@@ -11,7 +11,7 @@ use crate::runner::take_byte;
 /// Accepts every level, because a proposal can write any level.
 const LEVEL_MAX: model::object::FeatureLevel = model::object::FeatureLevel(u32::MAX);
 
-use crate::api::fake::FakeCluster;
+use crate::requests::fake::FakeCluster;
 
 pub fn tables(data: &[u8]) {
     let Ok(tables) = read_tables(&mut &data[..], LEVEL_MAX) else { return };
