@@ -31,6 +31,7 @@ pub fn check_each<'a>(
         check_erasable(view.tables, node)?;
         view.check_interruptible(node)?;
         Result::clone(&of_cluster)?;
+        view.check_entry_can_leave(node)?;
         forecasts += 1;
         if forecasts <= FORECASTS_MAX { view.check_room(node) } else { Err(NodeObstacle::Queued) }
     };

@@ -43,8 +43,10 @@ pub(super) struct NodeTurn<'a> {
     pub view: &'a MaintenanceView<'a>,
     pub maintenance: &'a Maintenance,
     pub id: NodeId,
-    /// How long this leader has observed the current phase. During a drain, a move of the entry restarts this time.
+    /// How long this leader has observed the current phase.
     pub waited: Duration,
+    /// The part of `waited` since the entry last moved or was published.
+    pub entry_settled_for: Duration,
 }
 
 /// Why the next phase cannot begin. In the messages, "it" is the current node.
@@ -116,7 +118,7 @@ impl NodeTurn<'_> {
                     !self.maintenance.keeps(self.id, view.tables.main_task_or_self(task).service)
                 })?;
                 action.check_after_drain(self)?;
-                view.check_clients_left(self.waited)?;
+                view.check_clients_left(self.entry_settled_for)?;
                 Ok(self.enter(Stopping))
             }
             Stopping => {

@@ -36,15 +36,23 @@ impl NodeAction for NodeReplacement {
         let is_overdue = node.is_some_and(|node| now.since(node.meta.created_at) >= age_max);
         Ok(match turn.maintenance.phase {
             Checking | Draining | Stopping if !is_overdue => Some(Cancelled),
-            Checking => None,
+            // The next selection can find another node.
+            Checking => self.check_before_drain(turn).is_err().then_some(Cancelled),
             // A user has ended the drain.
             _ if node.is_some_and(|node| node.spec.availability != NodeAvailability::Drain) => {
                 Some(Cancelled)
             }
-            Draining | Stopping => match check_erasable(tables, turn.node()?) {
-                Err(obstacle @ NodeObstacle::Data(_)) => return Err(Fatal(obstacle)),
-                _ => None,
-            },
+            phase @ (Draining | Stopping) => {
+                if let Err(obstacle @ NodeObstacle::Data(_)) = check_erasable(tables, turn.node()?) {
+                    return Err(Fatal(obstacle));
+                }
+                // The next phase cannot be undone, and a change of the leader can have delayed it.
+                if phase == Stopping {
+                    turn.view.check_no_service_fails().map_err(Fatal)?;
+                    check_call_of(turn)?;
+                }
+                None
+            }
             // Another call would erase a machine that has tasks again.
             Acting | ActionFailed { .. }
                 if self.check_recovered(turn).is_ok() || has_joined_again(tables, self) =>

@@ -6,11 +6,12 @@
 //!
 //! Not here: data that would be lost with the disk of the node (`data`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::engine_api::problem::ServiceState;
 use model::object::lifecycle::RestartCondition;
-use model::object::maintenance::MaintenancePhase;
+use model::object::maintenance::{Maintenance, MaintenancePhase};
 use model::object::volume_job::VolumeJobKind;
 use model::object::{
     LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, NodeStateReason, ServiceId, Task,
@@ -143,6 +144,21 @@ impl MaintenanceView<'_> {
         running.map_or(Ok(()), |task| Err(NodeObstacle::RunningTask(self.service_name(task.service))))
     }
 
+    /// Checks that another node would take over the entry if this node were drained.
+    pub fn check_entry_can_leave(&self, node: &Node) -> Result<(), NodeObstacle> {
+        if self.tables.cluster().is_none_or(|cluster| !cluster.entry.is_configured()) {
+            return Ok(());
+        }
+        let mut drained = node.clone();
+        drained.spec.availability = NodeAvailability::Drain;
+        let mut tables = self.tables.clone();
+        tables.set(node.id, Some(Arc::new(drained)));
+        if entry::decide(&tables, None, self.now).holder == Some(node.id) {
+            return Err(NodeObstacle::LastEntry);
+        }
+        if entry::is_settled(self.tables, self.now) { Ok(()) } else { Err(NodeObstacle::Entry) }
+    }
+
     /// Checks that clients no longer use a drained node. `waited` is the time since the drain was published.
     pub fn check_clients_left(&self, waited: Duration) -> Result<(), NodeObstacle> {
         if !entry::is_settled(self.tables, self.now) {
@@ -155,18 +171,20 @@ impl MaintenanceView<'_> {
     }
 
     /// Checks that an upgrade may restart the daemon of a node. Its tasks keep running, so it needs no drain.
+    ///
+    /// This check also precedes the undoing of an upgrade, so no fault that a bad version can cause may fail it forever.
     pub fn check_daemon_restart(&self, node: &Node) -> Result<(), NodeObstacle> {
         use MaintenancePhase::{Acting, Draining, Stopping};
-        // In its later phases, a replacement can wait for a user without a limit.
-        if self
-            .tables
-            .maintenance()
-            .is_some_and(|other| other.is_reboot() || matches!(other.phase, Draining | Stopping | Acting))
-        {
+        // In its later phases, a replacement can wait for a user or for a broken service without a limit.
+        let ends_soon = |other: &Maintenance| {
+            other.is_reboot()
+                || matches!(other.phase, Draining | Stopping)
+                || other.phase == Acting && self.check_cluster().is_ok()
+        };
+        if self.tables.maintenance().is_some_and(ends_soon) {
             return Err(NodeObstacle::Maintenance);
         }
-        let missing =
-            self.tables.managers().find(|other| other.id != node.id && !self.supports_quorum(other));
+        let missing = self.tables.managers().find(|other| other.id != node.id && !(self.is_voting)(other.id));
         missing
             .filter(|_| node.manager.is_some())
             .map_or(Ok(()), |other| Err(NodeObstacle::ManagerNotReady(other.hostname_or_id())))
@@ -205,7 +223,7 @@ impl MaintenanceView<'_> {
                 return Err(NodeObstacle::NodeNotReady(node.hostname_or_id()));
             }
             let has_its_role = match node.spec.role {
-                NodeRole::Manager => self.supports_quorum(node),
+                NodeRole::Manager => (self.is_voting)(node.id) && node.status.log_behind_since.is_none(),
                 NodeRole::Worker => node.manager.is_none(),
             };
             if !has_its_role {
@@ -213,10 +231,6 @@ impl MaintenanceView<'_> {
             }
         }
         Ok(())
-    }
-
-    fn supports_quorum(&self, manager: &Node) -> bool {
-        (self.is_voting)(manager.id) && manager.status.log_behind_since.is_none()
     }
 
     fn check_quorum(&self, node: &Node) -> Result<(), NodeObstacle> {

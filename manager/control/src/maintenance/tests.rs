@@ -50,6 +50,7 @@ fn change_node(node: &mut Node, word: &str) {
     match word {
         "lags" => node.status.log_behind_since = Some(NOW),
         "demoted" => node.spec.role = NodeRole::Worker,
+        "target" => node.spec.labels = [("swarm.entry.target".into(), "a".into())].into(),
         "restored" => node.status.has_unknown_volumes = true,
         "new" => node.meta.created_at = NOW,
         "named-n1" => description.hostname = "n1".into(),
@@ -86,6 +87,9 @@ fn node_stays_if_the_quorum_or_data_depends_on_it() {
         (1, "data:4 standby:3",           3, Ok(())),
         (1, "data:4 standby:3 removed:4", 3, data()),
         (1, "stamp:4",                    4, data()),
+        (1, "entry:4 target:4",           4, Err(LastEntry)),
+        (1, "entry:4 target:4 target:3",  4, Err(Entry)), // the program has not published the targets
+        (1, "entry:4",                    4, Ok(())),
         (1, "restored:4",                 4, Err(UnknownData)),
     ];
     for (managers, facts, node, expected) in cases {
@@ -127,6 +131,8 @@ fn next_phase_of_a_replacement_follows_from_the_stored_phase() {
         (Draining,    100,  "drain:1 entry:4 drain:4",  Draining,   "the entry is moving"),
         (Draining,    10,   "drain:1 entry:2",          Draining,   "load balancers and DNS caches"),
         (Draining,    100,  "drain:1 entry:2",          Stopping,   ""),
+        (Checking,    0,    "pause:1",                  Cancelled,  ""),
+        (Stopping,    10,   "drain:1 removed:2",        Stopping,   "the managers would lose their quorum"),
         (Stopping,    10,   "drain:1",                  Acting,     ""),
         (Acting,      10,   "drain:1",                  Acting,     CALL),
         (Acting,      10,   "drain:1 down:1",           Acting,     CALL),
@@ -144,7 +150,8 @@ fn next_phase_of_a_replacement_follows_from_the_stored_phase() {
     for (phase, age, facts, expected, obstacle) in cases {
         let maintenance = &replacement_of_n1(phase, age);
         with_view(&cluster(3, facts), |view| {
-            let turn = NodeTurn { view, maintenance, id: NodeId(1), waited: Duration::from_secs(age) };
+            let waited = Duration::from_secs(age);
+            let turn = NodeTurn { view, maintenance, id: NodeId(1), waited, entry_settled_for: waited };
             let next = turn.advance(maintenance.replacement().unwrap());
             assert!(
                 next.phase == expected && next.obstacle.starts_with(obstacle),
@@ -167,5 +174,24 @@ fn another_node_is_replaced_an_hour_after_a_failed_drain() {
             with_view(&test, |view| select(view, &mut SeededRandom::new(1, "IDs"))?.current()),
             expected
         );
+    }
+}
+
+#[test]
+fn daemon_may_restart_unless_a_manager_is_missing_or_a_replacement_progresses() {
+    use MaintenancePhase::*;
+    #[rustfmt::skip]
+    let cases = [ // phase of the replacement of n1, facts, whether n3 may restart
+        (Finished, "lags:2",         true),
+        (Finished, "unreachable:2",  false),
+        (Acting,   "drain:1",        false),
+        (Acting,   "drain:1 down:4", true),
+    ];
+    for (phase, facts, expected) in cases {
+        let mut test = cluster(3, facts);
+        test.tables.set(MaintenanceId(1), Some(Arc::new(replacement_of_n1(phase, 10))));
+        let result =
+            with_view(&test, |view| view.check_daemon_restart(view.tables.nodes.get(NodeId(3)).unwrap()));
+        assert_eq!(result.is_ok(), expected, "{phase:?} {facts}");
     }
 }

@@ -33,6 +33,8 @@ pub struct MaintenanceControl {
     check_at: Option<Monotonic>,
     /// The current step, and when this leader first observed it.
     observed: Option<(ObservedStep, Monotonic)>,
+    /// Since when this leader has observed that no change of the entry is outstanding.
+    entry_settled_at: Option<Monotonic>,
     is_program_running: bool,
     /// The result of the program that replaces a node, until this result is in the store.
     result: Option<Result<(), AdminProgramError>>,
@@ -43,7 +45,6 @@ struct ObservedStep {
     maintenance: MaintenanceId,
     node: NodeId,
     phase: MaintenancePhase,
-    awaits_entry: bool,
 }
 
 impl Topic for MaintenanceControl {
@@ -108,13 +109,15 @@ impl MaintenanceControl {
     ) -> Option<ControlDecision> {
         let node = maintenance.current()?;
         let phase = maintenance.phase;
-        let awaits_entry = phase == MaintenancePhase::Draining && !entry::is_settled(view.tables, view.now);
-        let step = ObservedStep { maintenance: maintenance.id, node, phase, awaits_entry };
+        let step = ObservedStep { maintenance: maintenance.id, node, phase };
         self.observed.take_if(|(observed, _)| *observed != step);
         let (_, since) = *self.observed.get_or_insert((step, now));
         self.result.take_if(|_| phase != MaintenancePhase::Acting);
 
-        let turn = NodeTurn { view, maintenance, id: node, waited: now.since(since) };
+        self.entry_settled_at =
+            self.entry_settled_at.or(Some(now)).filter(|_| entry::is_settled(view.tables, view.now));
+        let entry_settled_for = now.since(self.entry_settled_at.unwrap_or(now).max(since));
+        let turn = NodeTurn { view, maintenance, id: node, waited: now.since(since), entry_settled_for };
         let next = match (&self.result, &maintenance.action) {
             (_, MaintenanceAction::Reboot(old_boots)) => turn.advance(&RebootAction { old_boots }),
             (None, MaintenanceAction::Replace(replacement)) => turn.advance(replacement),
@@ -139,7 +142,11 @@ impl MaintenanceControl {
         let program = turn.view.tables.cluster()?.spec.labels.policy().node_age.program.clone()?;
         self.is_program_running = true;
         let effect = ControlEffect::ReplaceNode { program, node: turn.id, replacement };
-        Some(ControlDecision { effects: vec![effect], ..ControlDecision::default() })
+        Some(ControlDecision {
+            effects: vec![effect],
+            reasons: vec![ControlReason::ReplaceProgramCalled(turn.id)],
+            ..ControlDecision::default()
+        })
     }
 }
 

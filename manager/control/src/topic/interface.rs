@@ -122,6 +122,7 @@ pub enum ControlReason {
     /// All managers have supported a higher feature level for `FINISH_DELAY`, or the level has just risen.
     Upgrade,
     Service(ServiceReason),
+    ReplaceProgramCalled(NodeId),
     EntryMoved(Option<NodeId>),
     Maintenance {
         node: NodeId,

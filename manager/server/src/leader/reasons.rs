@@ -26,6 +26,7 @@ pub fn log(reason: ControlReason) {
         },
         ControlReason::Upgrade => info!("finishing the upgrade of the cluster"),
         ControlReason::Service(why) => info!(%why, "decided"),
+        ControlReason::ReplaceProgramCalled(node) => info!(node.id = %node, "called the replace program"),
         ControlReason::EntryMoved(node) => info!(node.id = ?node, "entry node selected"),
         ControlReason::Maintenance { node, phase, obstacle } => {
             info!(node.id = %node, ?phase, obstacle, "maintenance decided")
