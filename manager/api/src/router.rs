@@ -289,7 +289,9 @@ impl Router {
         let path = &call.target.segments;
         if call.role() < AccessRole::Admin {
             if operators::is_permitted(call.method().as_str(), path) {
-                self.check_with_leader(&call.caller).await?;
+                if !operators::is_query(path) {
+                    self.check_with_leader(&call.caller).await?;
+                }
                 return operators::forward(context, call).await;
             }
             if route.is_some_and(|route| route.path.ends_with("/connect")) {

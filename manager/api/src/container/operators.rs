@@ -31,6 +31,11 @@ pub(crate) fn is_permitted(method: &str, path: &[String]) -> bool {
     }
 }
 
+/// Returns `true` if a permitted request only describes a container, without access to its files or processes.
+pub(crate) fn is_query(path: &[String]) -> bool {
+    path.last().is_some_and(|action| ["json", "logs", "stats"].contains(&action.as_str()))
+}
+
 /// Forwards a permitted request to the node of its task.
 pub(crate) async fn forward(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     if has_access(context, &call.caller) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use model::object::data_stamp::FoundData;
-use model::object::volume::{is_volume_name, local_data};
+use model::object::volume::{is_anonymous, is_volume_name, local_data};
 use model::object::{LocalData, NodeId, ServiceSpec};
 use model::wire::volumes::{VolumeOrder, VolumeReport};
 use store::Tables;
@@ -30,8 +30,9 @@ pub async fn find_volumes(
     tables: &Tables,
     specs: &[ServiceSpec],
 ) -> Result<(), ApiError> {
+    // Nodes never list volumes with a generated name unless they have a stamp.
     let is_new = |data: &LocalData| {
-        matches!(data, LocalData::Volume(name) if is_volume_name(name))
+        matches!(data, LocalData::Volume(name) if is_volume_name(name) && !is_anonymous(name))
             && tables.copies_of(data).next().is_none()
     };
     let new = specs.iter().flat_map(|spec| local_data(&spec.task.container)).filter(is_new).collect();
@@ -68,7 +69,7 @@ async fn query(
         };
         if timeout(REPORT_WAIT, listing).await.is_err() {
             return Err(ApiError::conflict(format!(
-                "node {} has the {data}, but does not list it, so a task could start without its data. Remove unused \
+                "node {} has the {data}, but does not list it, so a task could start without its data. Remove some other \
                  volumes of this node, and deploy again",
                 control.hostname(node)
             )));

@@ -4,7 +4,7 @@
 //! `recover` selects the current copy, after `inspect` has queried the nodes. `rejoin` handles machines that have joined again.
 //! `backups` lists, starts and restores backups. `targets` defines their places.
 //!
-//! Not here: orders to nodes and S3 (`cluster_volumes`), the volumes of the Docker Engines (`cluster_view`), and where a
+//! Not here: orders to nodes and S3 (`volume_io`), the volumes of the Docker Engines (`cluster_view`), and where a
 //! task runs because of its data (`control::placement`).
 
 pub(crate) mod backups;

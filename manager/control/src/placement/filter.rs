@@ -146,7 +146,7 @@ pub fn first_failure(
     if most > 0 && u64::from(tasks_of_service) >= most {
         return Some(NodeFilter::ReplicasPerNode);
     }
-    needs.cluster_volumes.then_some(NodeFilter::Volumes)
+    needs.volume_io.then_some(NodeFilter::Volumes)
 }
 
 fn is_ready(node: &Node) -> bool {

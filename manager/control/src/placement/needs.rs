@@ -37,7 +37,7 @@ pub struct Needs {
     /// Maximum number of tasks of the service on one node, or 0 for no limit.
     pub replicas_max_per_node: u64,
     /// The task mounts a cluster volume (CSI). These volumes are not supported yet, so no node can run the task.
-    pub cluster_volumes: bool,
+    pub volume_io: bool,
     pub spread_over: Vec<LabelKey>,
     /// See `packing::packed_tasks`. Only set for the needs by which nodes are ranked.
     pub packed_tasks: Option<u32>,
@@ -86,7 +86,7 @@ impl Needs {
             platforms: if platforms.is_empty() { Vec::new() } else { vec![platforms] },
             host_ports: fixed.map(|port| (port.protocol, port.published)).collect(),
             replicas_max_per_node: task.placement.replicas_max_per_node,
-            cluster_volumes: task.container.mounts.iter().any(|mount| mount.kind == MountKind::Cluster),
+            volume_io: task.container.mounts.iter().any(|mount| mount.kind == MountKind::Cluster),
             spread_over: task.placement.spread_over.iter().filter_map(|text| LabelKey::parse(text)).collect(),
             packed_tasks: None,
         }
@@ -115,7 +115,7 @@ impl Needs {
     fn add_member(&mut self, member: Self) {
         self.admin_access |= member.admin_access;
         self.has_cluster_networks |= member.has_cluster_networks;
-        self.cluster_volumes |= member.cluster_volumes;
+        self.volume_io |= member.volume_io;
         self.level = self.level.max(member.level);
         self.nano_cpus = self.nano_cpus.saturating_add(member.nano_cpus);
         self.memory_bytes = self.memory_bytes.saturating_add(member.memory_bytes);

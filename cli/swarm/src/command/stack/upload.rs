@@ -37,8 +37,9 @@ pub async fn run(client: &ApiClient, names: &[String], file: &Path) -> anyhow::R
     let manifest: Value = serde_json::from_slice(&saved.read(MANIFEST)?)?;
     let config_path = manifest[0]["Config"].as_str().context("the archive has no configuration")?;
     let mut config: Value = serde_json::from_slice(&saved.read(config_path)?)?;
-    // Only the cache of the classic builder needs this field, and the manager rejects it.
-    config.as_object_mut().context("the configuration is invalid")?.remove("container_config");
+    // Only the cache of the classic builder needs these fields, and the manager rejects them.
+    let fields = config.as_object_mut().context("the configuration is invalid")?;
+    fields.retain(|name, _| name != "container_config" && name != "parent");
     let config_text = config.to_string();
     let id = format_digest(&sha256(config_text.as_bytes()));
     let config_path = format!("{}.json", id.trim_start_matches("sha256:"));

@@ -282,10 +282,11 @@ fn backups_of_an_operator_leave_room_for_other_stacks() {
     assert!(starts_at(&mut view, 60));
     view.cluster(|cluster| cluster.stack_access.sandboxed = ["evil".into(), "shop".into()].into());
     let copy = |name: &str| VolumeCopy::new(VolumeCopyId(9), LocalData::Volume(name.into()), NodeId(2));
-    view.tables.set(VolumeCopyId(9), Some(Arc::new(copy("evil_data"))));
     let running = StoredJob::find(&view.tables, job_id(60)).unwrap().job;
     for id in [job_id(60), job_id(61)] {
-        let job = model::object::VolumeJob { id, copies: [VolumeCopyId(9)].into(), ..running.clone() };
+        let copied = VolumeCopy { id: VolumeCopyId(id.0), job: Some(id), ..copy(&format!("evil_{id}")) };
+        let job = model::object::VolumeJob { id, copies: [copied.id].into(), ..running.clone() };
+        view.tables.set(copied.id, Some(Arc::new(copied)));
         view.tables.set(id, Some(Arc::new(job)));
     }
     let has_room = ["evil_log", "shop_data", "other"].map(|name| backup::has_room(&view.tables, &copy(name)));

@@ -19,6 +19,8 @@ use super::images::DISK_FULL;
 use super::progress::EngineProgress;
 use crate::runtime::RunError;
 
+// A call only counts for the following limits during its `turn_time_max`. Calls that hang can therefore exceed them.
+
 /// Maximum number of containers that are created at the same time. More would not speed up the Docker Engine, only
 /// delay its responses.
 const ENGINE_CREATES_MAX: usize = 4;

@@ -12,9 +12,10 @@ use bollard::query_parameters::{
 };
 use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
 use model::object::NodeId;
+use model::object::volume::is_anonymous;
 
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
-use super::volumes::{anonymous_volumes, is_anonymous};
+use super::volumes::anonymous_volumes;
 use super::{container_list, names};
 use crate::project::ProjectFolders;
 

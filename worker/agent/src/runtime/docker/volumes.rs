@@ -14,6 +14,7 @@ use bollard::models::{
 };
 use bollard::query_parameters::RemoveVolumeOptions;
 use model::limits::ENGINE_CALL_TIME_MAX;
+use model::object::volume::is_anonymous;
 use model::policy::data::discards_anonymous_volumes;
 use model::time::Timestamp;
 
@@ -168,11 +169,6 @@ pub fn anonymous_volumes(mounts: Option<&[MountPoint]>) -> BTreeMap<String, Stri
         Some((without_slash(mount.destination.as_deref()?).to_owned(), name))
     });
     volumes.collect()
-}
-
-/// Returns `true` for a name that the engine has generated.
-pub fn is_anonymous(volume: &str) -> bool {
-    volume.len() == 64 && volume.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 fn without_slash(path: &str) -> &str {
