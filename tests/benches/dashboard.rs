@@ -10,6 +10,7 @@ use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use model::engine_api::load::Load;
 use model::engine_api::overview::{ClusterOverview, NodeOverview, ServiceOverview, TaskOverview};
 use model::limits::{LOAD_POINTS_MAX, OVERVIEW_SERVICES_MAX, OVERVIEW_TASKS_MAX};
+use model::object::{NodeAvailability, NodeRole, NodeState, TaskState};
 
 use crate::machine::{ProcessUsage, milliseconds};
 use crate::options::BenchmarkOptions;
@@ -136,7 +137,7 @@ impl SampleCluster {
             id: format!("task{index}x{number}"),
             name: format!("service{number}.{index}"),
             service: format!("service{number}"),
-            state: "running".into(),
+            state: TaskState::Running,
             since: TIME.into(),
             ..TaskOverview::default()
         };
@@ -144,9 +145,9 @@ impl SampleCluster {
         NodeOverview {
             id: format!("node{index}"),
             hostname: format!("node-{index}"),
-            role: if index < 3 { "manager" } else { "worker" }.into(),
-            state: "ready".into(),
-            availability: "active".into(),
+            role: if index < 3 { NodeRole::Manager } else { NodeRole::Worker },
+            state: NodeState::Ready,
+            availability: NodeAvailability::Active,
             since: TIME.into(),
             cpus: 8.0,
             memory_bytes: 100 << 30,

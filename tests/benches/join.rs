@@ -7,8 +7,9 @@ use anyhow::Context;
 use harness::cluster::{SOON, TestCluster};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use harness::node::NodeOptions;
-use model::engine_api::node::Node;
+use model::engine_api::node::{ManagerReachability, Node};
 use model::engine_api::swarm::JoinRequest;
+use model::object::NodeState;
 use model::time::Monotonic;
 
 use crate::api::ApiConnection;
@@ -102,8 +103,11 @@ async fn wait_for_new_node(
     start: Monotonic,
 ) -> anyhow::Result<(String, Duration)> {
     let complete = |node: &Node| {
-        let manager = node.manager_status.as_ref().is_some_and(|manager| manager.reachability == "reachable");
-        node.status.state == "ready" && (manager || role != "manager")
+        let manager = node
+            .manager_status
+            .as_ref()
+            .is_some_and(|manager| manager.reachability == ManagerReachability::Reachable);
+        node.status.state == NodeState::Ready && (manager || role != "manager")
     };
     loop {
         let nodes = api.nodes().await?;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use harness::cluster::{SOON, TestCluster};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use hyper::Method;
+use model::object::NodeState;
 use model::time::Monotonic;
 
 use crate::api::ApiConnection;
@@ -131,7 +132,7 @@ async fn wait_until_recovered(
         let nodes = client.nodes().await.unwrap_or_default();
         let took = now().since(start);
         let ready = |index: &usize| {
-            nodes.iter().any(|node| node.id == cluster.id(*index) && node.status.state == "ready")
+            nodes.iter().any(|node| node.id == cluster.id(*index) && node.status.state == NodeState::Ready)
         };
         if (0..cluster.nodes.len()).all(|index| ready(&index)) {
             return Ok(took);

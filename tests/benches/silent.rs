@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use harness::cluster::{SOON, TestCluster};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
+use model::object::NodeState;
 use serde_json::json;
 
 use crate::api::ApiConnection;
@@ -84,7 +85,7 @@ async fn measure_detection(cluster: &mut TestCluster, worker: usize, kill: bool)
     let took = loop {
         let state = api.node(&id).await?.status.state;
         let took = now().since(start);
-        if state == "down" {
+        if state == NodeState::Down {
             break took;
         }
         anyhow::ensure!(took < DEADLINE, "{state} after {took:?}\n{}", cluster.describe().await);
@@ -108,15 +109,15 @@ async fn count_false_alarms(
     duration: Duration,
 ) -> anyhow::Result<Vec<MeasurementRow>> {
     let mut api = ApiConnection::new(cluster.nodes[0].socket());
-    let mut states: BTreeMap<String, String> = BTreeMap::new();
+    let mut states: BTreeMap<String, NodeState> = BTreeMap::new();
     let term = cluster.client(0).raft().await?.term;
     let mut alarms = 0;
     let start = now();
     while now().since(start) < duration {
         for node in api.nodes().await? {
             let state = node.status.state;
-            let before = states.insert(node.id.clone(), state.clone());
-            if before.as_deref() == Some("ready") && state != "ready" {
+            let before = states.insert(node.id.clone(), state);
+            if before == Some(NodeState::Ready) && state != NodeState::Ready {
                 alarms += 1;
                 eprintln!(
                     "{name}: {} is {state} after {:.1?}: {}",

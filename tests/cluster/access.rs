@@ -28,6 +28,7 @@ use hyper::Method;
 use model::engine_api::access::{AuditAnswer, AuditRecord, ClientCert, ClientCertIssued, ClientCertRequest};
 use model::identity::client::request_to_pem;
 use model::identity::{NodeIdentity, NodeKey, RootAuthority};
+use model::object::client::ClientState;
 use model::object::{AccessRole, ClientRecord, ClientSerial, ClusterId};
 use model::time::Clock;
 use serde_json::{Value, json};
@@ -329,7 +330,7 @@ async fn every_endpoint_requires_its_role_and_a_valid_client_certificate() {
         let all: Vec<ClientCert> =
             cluster.client(0).get("/swarm/x/client-certs").await.unwrap().json().unwrap();
         let short = all.into_iter().find(|one| one.name == "short").unwrap();
-        if short.state == "expired" { Ok(()) } else { Err(short.state) }
+        if short.state == ClientState::Expired { Ok(()) } else { Err(short.state.to_string()) }
     })
     .await
     .unwrap();

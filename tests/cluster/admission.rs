@@ -10,6 +10,7 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::sample;
 use hyper::Method;
 use model::engine_api::swarm::JoinRequest;
+use model::engine_api::system::LocalNodeState;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
@@ -71,7 +72,11 @@ async fn join_with_an_invalid_token_is_rejected() {
             "{what}: the error should not contain the secret: {}",
             answer.message()
         );
-        assert_eq!(cluster.client(1).info().await.unwrap().local_node_state, "inactive", "{what}");
+        assert_eq!(
+            cluster.client(1).info().await.unwrap().local_node_state,
+            Some(LocalNodeState::Inactive),
+            "{what}"
+        );
         assert_eq!(cluster.client(0).nodes().await.unwrap().len(), 1, "{what}");
     }
     assert!(join_with(&cluster, &right, manager).await.is_ok(), "the valid token should still be accepted");

@@ -14,6 +14,8 @@ use harness::binary;
 use harness::client::NodeClient;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::node::{NodeOptions, TestDaemon};
+use model::engine_api::system::LocalNodeState;
+use model::object::NodeState;
 use serde_json::{Value, json};
 use system::shutdown::BackgroundTasks;
 
@@ -65,7 +67,7 @@ fn restore(node: &TestDaemon, file: &Path, flags: &[&str], input: &[u8]) -> Stri
 }
 
 async fn expect_not_in_cluster(node: &TestDaemon) {
-    assert_eq!(node.client().info().await.unwrap().local_node_state, "inactive");
+    assert_eq!(node.client().info().await.unwrap().local_node_state, Some(LocalNodeState::Inactive));
     for name in ["node.json", "identity.pem", "raft"] {
         assert!(!node.state_folder().join(name).exists(), "{name}");
     }
@@ -127,9 +129,12 @@ impl NumberWriters {
             create(&clients[0], &name(pair, 'b')).await;
         }
         let acknowledged: Arc<[AtomicU64; PAIRS]> = Arc::default();
-        let (stop, tasks) = (Arc::new(AtomicBool::new(false)), BackgroundTasks::new());
+        let stop = Arc::new(AtomicBool::new(false));
+        let tasks = BackgroundTasks::new();
         for pair in 0..PAIRS {
-            let (clients, acknowledged, stop) = (clients.clone(), acknowledged.clone(), stop.clone());
+            let clients = clients.clone();
+            let acknowledged = acknowledged.clone();
+            let stop = stop.clone();
             tasks.spawn(async move {
                 for number in 1.. {
                     if stop.load(Ordering::SeqCst) {
@@ -188,7 +193,9 @@ async fn backup_during_writes_is_a_consistent_snapshot() {
     let mut all = Vec::new();
     let flag = |flag: &str, file: &str| vec![flag.to_owned(), text(&at(file)).to_owned()];
     for (index, name) in ["made", "kept", "words", "piped"].into_iter().enumerate() {
-        let (node, file, before) = (&cluster.nodes[index % 3], at(name), writers.acknowledged());
+        let node = &cluster.nodes[index % 3];
+        let file = at(name);
+        let before = writers.acknowledged();
         let (flags, input) = match name {
             "made" => {
                 let output = succeeds(node, &["backup", text(&file)], b"");
@@ -265,7 +272,7 @@ async fn backup_during_writes_is_a_consistent_snapshot() {
         }
         // The restored cluster works with one manager, which has a new Raft ID. The other nodes are down.
         let nodes = client.nodes().await.unwrap();
-        assert_eq!(nodes.iter().filter(|node| node.status.state == "down").count(), 3, "{nodes:?}");
+        assert_eq!(nodes.iter().filter(|node| node.status.state == NodeState::Down).count(), 3, "{nodes:?}");
         assert!(nodes.iter().filter(|node| node.manager_status.is_some()).count() == 1, "{nodes:?}");
         assert!(client.raft().await.unwrap().members[0].raft_id > u64::from(u32::MAX));
         write(std::slice::from_ref(&client), &name(0, 'a'), 1_000_000).await;
@@ -302,7 +309,7 @@ async fn restored_cluster_keeps_its_worker_and_its_unlock_key() {
     let client = cluster.client(0);
     let back = async || {
         let node = client.node(&worker).await.map_err(|error| format!("{error:#}"))?;
-        if node.status.state == "ready" { Ok(()) } else { Err(node.status.state) }
+        if node.status.state == NodeState::Ready { Ok(()) } else { Err(node.status.state.to_string()) }
     };
     cluster.wait_until("the worker is ready in the restored cluster", SOON, back).await.unwrap();
     service(&cluster.client(0), "web").await.unwrap();
@@ -318,7 +325,7 @@ async fn restored_cluster_keeps_its_worker_and_its_unlock_key() {
     assert_eq!(succeeds(&cluster.nodes[0], &["unlock-key", "-q"], b""), unlock_key);
     cluster.nodes[0].kill();
     cluster.nodes[0].launch().await.unwrap();
-    assert_eq!(cluster.client(0).info().await.unwrap().local_node_state, "locked");
+    assert_eq!(cluster.client(0).info().await.unwrap().local_node_state, Some(LocalNodeState::Locked));
     succeeds(&cluster.nodes[0], &["unlock"], unlock_key.as_bytes());
     cluster.wait_until("the worker is ready after the unlock", SOON, back).await.unwrap();
     // New nodes can join the restored cluster.

@@ -13,9 +13,11 @@ use harness::faketime::wall_clock;
 use harness::node::NodeOptions;
 use harness::services::{TestRuntime, TestTask};
 use harness::{commands, run};
+use model::engine_api::system::LocalNodeState;
 use model::identity::RootAuthority;
 use model::identity::custom_root::public_key;
 use model::identity::token::JoinToken;
+use model::object::NodeState;
 use model::time::Clock;
 use serde_json::json;
 use system::clock::SystemClock;
@@ -92,7 +94,7 @@ async fn ca_rotation_interrupts_nothing_and_includes_a_node_that_was_down() {
     let term = client.raft().await.unwrap().term;
 
     cluster.nodes[4].kill();
-    cluster.wait_for_node_state(4, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(4, NodeState::Down, SOON).await.unwrap();
     // Other nodes have replaced the tasks of the killed node. Its old processes still run, because no daemon is there
     // to stop them. The leader marks the node as down before it replaces the tasks.
     let six = |tasks: &[TestTask]| {
@@ -126,7 +128,8 @@ async fn ca_rotation_interrupts_nothing_and_includes_a_node_that_was_down() {
     assert_eq!(task_ids(&cluster, leader).await, tasks, "no task should be replaced");
 
     // The rotation has replaced both join tokens, and the old ones are invalid.
-    let (old, new) = (before.join_tokens.unwrap(), after.join_tokens.unwrap());
+    let old = before.join_tokens.unwrap();
+    let new = after.join_tokens.unwrap();
     assert!(old.worker != new.worker && old.manager != new.manager);
     assert!(JoinToken::parse(&new.worker).unwrap().is_for(&after.tls_info.trust_root));
     let added = cluster.add(NodeOptions::named("w3")).await.unwrap();
@@ -153,7 +156,7 @@ async fn manager_that_missed_two_ca_rotations_returns_as_manager() {
     let leader = cluster.leader(SOON).await.unwrap();
     let away = (leader + 1) % 3;
     cluster.nodes[away].kill();
-    cluster.wait_for_node_state(away, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(away, NodeState::Down, SOON).await.unwrap();
     let mut root = String::new();
     for _ in 0..2 {
         let rotated = swarm(&cluster, leader, &["ca", "--rotate", "--quiet"]).await;
@@ -257,7 +260,8 @@ async fn renewal_and_expiry_of_certificates_interrupt_nothing() {
     });
     let mut cluster = TestCluster::with_slow_failure_detection(3, nodes.collect()).await.unwrap();
     let leader = cluster.leader(SOON).await.unwrap();
-    let (client, absent) = (cluster.client(leader), [4, (leader + 1) % 3]);
+    let client = cluster.client(leader);
+    let absent = [4, (leader + 1) % 3];
     let stay: Vec<usize> = (0..5).filter(|index| !absent.contains(index)).collect();
     let elsewhere = absent.map(|index| format!("node.id!={}", cluster.id(index)));
     let service = TestRuntime::Process
@@ -357,7 +361,11 @@ async fn node_with_an_expired_certificate_returns_unless_it_was_removed() {
     let nodes = cluster.client(0).nodes().await.unwrap();
     assert!(nodes.len() == 2 && nodes.iter().all(|node| node.id != removed), "{nodes:?}");
     let info = cluster.client(2).info().await.unwrap();
-    assert_ne!(info.local_node_state, "active", "a removed node should not get a certificate");
+    assert_ne!(
+        info.local_node_state,
+        Some(LocalNodeState::Active),
+        "a removed node should not get a certificate"
+    );
 }
 
 /// Connects to the other nodes with the manager certificate that a node had before it was demoted.

@@ -9,6 +9,9 @@ use std::time::Duration;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::loads::{LoadOptions, WriteLoad};
 use harness::sample;
+use model::engine_api::node::ManagerReachability;
+use model::engine_api::system::LocalNodeState;
+use model::object::NodeState;
 use model::time::Clock;
 use system::clock::SystemClock;
 
@@ -22,7 +25,11 @@ async fn wait_for_error_state(cluster: &TestCluster, index: usize) -> String {
     cluster
         .wait_until(&what, SOON, async || {
             let info = cluster.client(index).info().await.map_err(|error| format!("{error:#}"))?;
-            if info.local_node_state == "error" { Ok(info.error) } else { Err(info.local_node_state) }
+            if info.local_node_state == Some(LocalNodeState::Error) {
+                Ok(info.error)
+            } else {
+                Err(format!("{:?}", info.local_node_state))
+            }
         })
         .await
         .unwrap()
@@ -83,7 +90,11 @@ async fn wait_until_active(cluster: &TestCluster, index: usize, id: &str) {
     let what = format!("{} is active again", cluster.nodes[index].name());
     let taken_up = async || {
         let info = cluster.client(index).info().await.map_err(|error| format!("{error:#}"))?;
-        if info.local_node_state == "active" { Ok(info.node_id) } else { Err(info.local_node_state) }
+        if info.local_node_state == Some(LocalNodeState::Active) {
+            Ok(info.node_id)
+        } else {
+            Err(format!("{:?}", info.local_node_state))
+        }
     };
     assert_eq!(cluster.wait_until(&what, SOON, taken_up).await.unwrap(), id);
 }
@@ -187,7 +198,7 @@ async fn promotion_on_a_full_disk_keeps_the_old_state_files() {
     let words = cluster.wait_until("the node logs that its disk is full", SOON, complains).await.unwrap();
     assert!(words.contains(&folder.display().to_string()), "{words}");
     assert_eq!(files.each_ref().map(|file| fs::read(file).unwrap()), before);
-    cluster.wait_for_node_state(1, "ready", SOON).await.unwrap();
+    cluster.wait_for_node_state(1, NodeState::Ready, SOON).await.unwrap();
 
     // A node must store a new gossip generation at each start. If it cannot, it reports the error and does not start.
     cluster.nodes[1].kill();
@@ -200,7 +211,11 @@ async fn promotion_on_a_full_disk_keeps_the_old_state_files() {
     let promoted = async || {
         let node = cluster.client(0).node(cluster.id(1)).await.map_err(|error| format!("{error:#}"))?;
         let manager = node.manager_status.ok_or("the node is not a manager")?;
-        if manager.reachability == "reachable" { Ok(()) } else { Err(manager.reachability) }
+        if manager.reachability == ManagerReachability::Reachable {
+            Ok(())
+        } else {
+            Err(manager.reachability.to_string())
+        }
     };
     cluster.wait_until("the promoted node is a reachable manager", SOON, promoted).await.unwrap();
 }

@@ -6,6 +6,7 @@
 
 use harness::cluster::SOON;
 use harness::commands::{CommandRow, eventually, row, start_session};
+use model::object::NodeState;
 
 async fn check_commands(rows: impl IntoIterator<Item = CommandRow>) {
     let (_cluster, shell) = start_session().await;
@@ -353,7 +354,7 @@ async fn service_logs_warn_about_a_node_that_is_down() {
         ])
         .await;
     cluster.nodes[2].kill();
-    cluster.wait_for_node_state(2, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(2, NodeState::Down, SOON).await.unwrap();
     let warning = "hello\nhello\n*warning: incomplete log stream. some logs could not be retrieved for the \
                    following reasons: node *";
     shell

@@ -13,6 +13,7 @@ use harness::engine::TestMachines;
 use harness::netns::NetworkHosts;
 use harness::require;
 use harness::services::{TestSpec, TestTask, summary};
+use model::object::NodeState;
 use serde_json::{Value, json};
 
 const COMPOSE_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/etcd/compose.yaml");
@@ -38,7 +39,7 @@ async fn etcd_forms_survives_a_lost_node_and_keeps_its_quorum_during_an_update()
     // A machine fails, and the other members continue. An update must not take away a second member.
     cluster.nodes[2].kill();
     machines.engines[2].kill();
-    cluster.wait_for_node_state(2, "down", LATER).await.unwrap();
+    cluster.wait_for_node_state(2, NodeState::Down, LATER).await.unwrap();
     client.write(&cluster).await;
     let force = |mut spec: TestSpec| {
         // The node must have enough time to report the end of its task when it returns.

@@ -10,6 +10,7 @@ use harness::node::NodeOptions;
 use harness::sample;
 use harness::services::{TestRuntime, TestSpec, TestTask, summary};
 use model::engine_api::swarm::InitRequest;
+use model::object::NodeState;
 use serde_json::json;
 
 /// Deadline for dozens of containers on a busy machine.
@@ -249,7 +250,7 @@ async fn test_node_loss(runtime: TestRuntime) {
     let last_seen = orphans.iter().filter(|task| task.state == "running" && is_alive(task.pid)).count();
     assert!(last_seen > 0, "{}", summary(&tasks));
     cluster.nodes[2].launch().await.unwrap();
-    cluster.wait_for_node_state(2, "ready", SOON).await.unwrap();
+    cluster.wait_for_node_state(2, NodeState::Ready, SOON).await.unwrap();
     cluster
         .tasks_until("the returned node has stopped its old tasks", "web", SOON, |tasks| {
             let ended = |orphan: &&TestTask| {
@@ -433,7 +434,7 @@ async fn test_restarted_daemons(runtime: TestRuntime) {
         assert!(status.success(), "{status}\n{}", cluster.nodes[index].log_tail());
         if index != 0 {
             // The daemon has announced that it stops, so its node is only marked as disconnected, and its tasks stay.
-            cluster.wait_for_node_state(index, "disconnected", SOON).await.unwrap();
+            cluster.wait_for_node_state(index, NodeState::Disconnected, SOON).await.unwrap();
         }
         cluster.nodes[index].launch().await.unwrap();
         cluster.all_ready(SOON).await.unwrap();
@@ -458,7 +459,7 @@ async fn test_restarted_daemons(runtime: TestRuntime) {
         summary(&moved)
     );
     cluster.nodes[2].launch().await.unwrap();
-    cluster.wait_for_node_state(2, "ready", SOON).await.unwrap();
+    cluster.wait_for_node_state(2, NodeState::Ready, SOON).await.unwrap();
     cluster.wait_for_running("web", 6, SOON).await.unwrap();
     cluster.client(0).remove_service("web").await.unwrap();
 }

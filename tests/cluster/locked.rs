@@ -18,6 +18,8 @@ use harness::docker::DockerCommand;
 use harness::node::TestDaemon;
 use harness::services::TestRuntime;
 use harness::{binary, sample};
+use model::engine_api::system::LocalNodeState;
+use model::object::NodeState;
 use model::random::{Random, SeededRandom};
 use serde_json::{Value, json};
 
@@ -47,15 +49,15 @@ fn succeeds(node: &TestDaemon, arguments: &[&str], input: &str) -> String {
     output
 }
 
-async fn state(cluster: &TestCluster, index: usize) -> String {
-    cluster.client(index).info().await.unwrap().local_node_state
+async fn state(cluster: &TestCluster, index: usize) -> LocalNodeState {
+    cluster.client(index).info().await.unwrap().local_node_state.expect("the daemon reports its state")
 }
 
-async fn wait_for_state(cluster: &TestCluster, index: usize, wanted: &str) {
+async fn wait_for_state(cluster: &TestCluster, index: usize, wanted: LocalNodeState) {
     let what = format!("{} is {wanted}", cluster.nodes[index].name());
     let seen = async || match state(cluster, index).await {
         state if state == wanted => Ok(()),
-        state => Err(state),
+        state => Err(state.to_string()),
     };
     cluster.wait_until(&what, SOON, seen).await.unwrap();
 }
@@ -123,7 +125,7 @@ async fn locked_managers_continue_after_unlock() {
     }
 
     cluster.nodes[1].restart().await.unwrap();
-    wait_for_state(&cluster, 1, "locked").await;
+    wait_for_state(&cluster, 1, LocalNodeState::Locked).await;
     for path in ["/swarm", "/nodes", "/services", "/tasks", "/swarm/unlockkey", "/swarm/x/raft"] {
         let answer = cluster.client(1).get(path).await.unwrap();
         assert_eq!((answer.status, answer.message()), (503, LOCKED.into()), "{path}");
@@ -137,9 +139,9 @@ async fn locked_managers_continue_after_unlock() {
     let wrong = (401, "swarm could not be unlocked: invalid key provided".to_owned());
     assert_eq!(unlock(&cluster, 1, other).await, wrong);
     assert_eq!(unlock(&cluster, 1, "open, please").await, (400, "invalid key string".into()));
-    assert_eq!(state(&cluster, 1).await, "locked");
+    assert_eq!(state(&cluster, 1).await, LocalNodeState::Locked);
     succeeds(&cluster.nodes[1], &["unlock"], &format!("{first}\n"));
-    wait_for_state(&cluster, 1, "active").await;
+    wait_for_state(&cluster, 1, LocalNodeState::Active).await;
     cluster.all_ready(SOON).await.unwrap();
     assert_eq!(
         cluster.client(1).info().await.unwrap().node_id,
@@ -152,7 +154,7 @@ async fn locked_managers_continue_after_unlock() {
 
     // Workers are never locked.
     cluster.nodes[3].restart().await.unwrap();
-    wait_for_state(&cluster, 3, "active").await;
+    wait_for_state(&cluster, 3, LocalNodeState::Active).await;
     let (ok, output) = swarm(&cluster.nodes[3], &["unlock"], "");
     assert!(!ok && output.contains("error: swarm is not locked"), "{output}");
 
@@ -194,7 +196,7 @@ async fn locked_managers_continue_after_unlock() {
         .await
         .unwrap();
     cluster.nodes[2].restart().await.unwrap();
-    wait_for_state(&cluster, 2, "active").await;
+    wait_for_state(&cluster, 2, LocalNodeState::Active).await;
 
     // After a permanent loss of the quorum, a locked manager must be unlocked before it can create a new cluster from
     // its data.
@@ -216,7 +218,7 @@ async fn locked_managers_continue_after_unlock() {
     let (ok, output) = swarm(&cluster.nodes[0], &["unlock-key", "--rotate"], "");
     assert!(!ok && output.contains("cannot rotate because autolock is not turned on"), "{output}");
     cluster.nodes[0].restart().await.unwrap();
-    wait_for_state(&cluster, 0, "active").await;
+    wait_for_state(&cluster, 0, LocalNodeState::Active).await;
 }
 
 #[tokio::test]
@@ -233,11 +235,11 @@ async fn cluster_can_start_with_autolock_and_a_locked_manager_can_leave() {
     );
     cluster.nodes[0].kill();
     cluster.nodes[0].launch().await.unwrap();
-    wait_for_state(&cluster, 0, "locked").await;
+    wait_for_state(&cluster, 0, LocalNodeState::Locked).await;
     assert_eq!(unlock(&cluster, 0, &key).await.0, 200);
     cluster.nodes[0].restart().await.unwrap();
     assert_eq!(succeeds(&cluster.nodes[0], &["leave", "--force"], ""), "Node left the swarm.\n");
-    assert_eq!(state(&cluster, 0).await, "inactive");
+    assert_eq!(state(&cluster, 0).await, LocalNodeState::Inactive);
     let (ok, output) = swarm(&cluster.nodes[0], &["unlock"], "");
     assert!(!ok && output.contains("error: this node is not part of a swarm"), "{output}");
 }
@@ -349,9 +351,12 @@ async fn data_key_rotation_completes_after_the_process_is_killed() {
         wait_for_same_state(&cluster.nodes[0], &before).await;
         wait_for_key_versions(&cluster, &[0], version, 0).await;
         // The manager deletes the old data key as soon as no data is encrypted with it any more.
-        let gone = async || match identity(&cluster.nodes[0]).contains("data key of before") {
-            true => Err("it still exists".to_owned()),
-            false => Ok(()),
+        let gone = async || {
+            if identity(&cluster.nodes[0]).contains("data key of before") {
+                Err("it still exists".to_owned())
+            } else {
+                Ok(())
+            }
         };
         cluster.wait_until("the old data key is deleted", SOON, gone).await.unwrap();
     }
@@ -476,14 +481,20 @@ async fn test_flipped_bits(node: &mut TestDaemon, settled: impl AsyncFn(&TestDae
             let raft = folder.join("raft").display().to_string();
             let outcome = harness::wait::wait_until(&what, SOON, async || {
                 let info = node.client().info().await.map_err(|error| format!("{error:#}"))?;
-                match info.local_node_state.as_str() {
-                    "error" if info.error.contains(&named) || info.error.contains(&raft) => Ok("refused"),
-                    "error" if !info.error.contains("does not have a leader") => {
+                match info.local_node_state {
+                    Some(LocalNodeState::Error)
+                        if info.error.contains(&named) || info.error.contains(&raft) =>
+                    {
+                        Ok("refused")
+                    }
+                    Some(LocalNodeState::Error) if !info.error.contains("does not have a leader") => {
                         panic!("{what}: the error should name the file: {}", info.error)
                     }
-                    "active" | "error" => settled(node).await.map(|()| "unused"),
-                    "inactive" => panic!("{what}: the node is no longer in its cluster"),
-                    state => Err(state.into()),
+                    Some(LocalNodeState::Active) | Some(LocalNodeState::Error) => {
+                        settled(node).await.map(|()| "unused")
+                    }
+                    Some(LocalNodeState::Inactive) => panic!("{what}: the node is no longer in its cluster"),
+                    state => Err(format!("{state:?}")),
                 }
             });
             match outcome.await.unwrap() {
@@ -536,7 +547,7 @@ async fn flipped_bits_in_the_state_folder_of_a_worker_are_detected() {
         assert_eq!(info.node_id, id);
         assert!(worker.starts_with(&info.node_addr), "{}", info.node_addr);
         let seen = manager.node(&id).await.map_err(|error| format!("{error:#}"))?;
-        if seen.status.state == "ready" { Ok(()) } else { Err(seen.status.state) }
+        if seen.status.state == NodeState::Ready { Ok(()) } else { Err(seen.status.state.to_string()) }
     };
     test_flipped_bits(&mut cluster.nodes[1], same).await;
 }

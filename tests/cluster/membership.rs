@@ -2,7 +2,10 @@
 
 use harness::cluster::{SOON, TestCluster, options};
 use harness::node::NodeOptions;
+use model::engine_api::node::ManagerReachability;
 use model::engine_api::swarm::InitRequest;
+use model::engine_api::system::LocalNodeState;
+use model::object::NodeState;
 
 /// Waits until a node is a reachable manager, or until it is no longer one if `expected` is `false`.
 async fn wait_for_role(cluster: &TestCluster, index: usize, expected: bool) {
@@ -16,8 +19,10 @@ async fn wait_for_role(cluster: &TestCluster, index: usize, expected: bool) {
             let leader = cluster.leader(SOON).await.map_err(|error| format!("{error:#}"))?;
             let node =
                 cluster.client(leader).node(cluster.id(index)).await.map_err(|error| format!("{error:#}"))?;
-            let found =
-                node.manager_status.as_ref().is_some_and(|manager| manager.reachability == "reachable");
+            let found = node
+                .manager_status
+                .as_ref()
+                .is_some_and(|manager| manager.reachability == ManagerReachability::Reachable);
             if found == expected {
                 Ok(())
             } else {
@@ -65,10 +70,10 @@ async fn worker_that_left_can_be_removed_and_join_with_a_new_id() {
     assert!(live.message().contains("is not down and can't be removed"), "{}", live.message());
 
     cluster.client(1).leave(false).await.unwrap();
-    cluster.wait_for_node_state(1, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(1, NodeState::Down, SOON).await.unwrap();
     let gone = cluster.client(0).node(&old).await.unwrap().status;
     assert_eq!(gone.message, "node left the swarm", "the cluster should not wait for the node to return");
-    assert_eq!(cluster.client(1).info().await.unwrap().local_node_state, "inactive");
+    assert_eq!(cluster.client(1).info().await.unwrap().local_node_state, Some(LocalNodeState::Inactive));
     cluster.client(0).delete(&format!("/nodes/{old}")).await.unwrap().ok().unwrap();
     assert_eq!(cluster.client(0).nodes().await.unwrap().len(), 1);
 
@@ -106,7 +111,7 @@ async fn manager_leaves_only_after_demotion_or_by_force() {
         last.message()
     );
     cluster.client(0).leave(true).await.unwrap();
-    assert_eq!(cluster.client(0).info().await.unwrap().local_node_state, "inactive");
+    assert_eq!(cluster.client(0).info().await.unwrap().local_node_state, Some(LocalNodeState::Inactive));
     let gone = cluster.client(0).get("/swarm").await.unwrap();
     assert_eq!(gone.status, 503);
 }
@@ -122,7 +127,7 @@ async fn daemon_stays_in_its_cluster_after_a_restart_but_not_after_leaving() {
     cluster.client(0).leave(true).await.unwrap();
     cluster.nodes[0].restart().await.unwrap();
     let inactive = async || match cluster.client(0).info().await {
-        Ok(info) if info.local_node_state == "inactive" => Ok(()),
+        Ok(info) if info.local_node_state == Some(LocalNodeState::Inactive) => Ok(()),
         found => Err(format!("{found:?}")),
     };
     cluster.wait_until("the node is inactive", SOON, inactive).await.unwrap();
@@ -154,7 +159,11 @@ async fn init_with_an_unusable_address_fails() {
         let answer = cluster.client(0).post("/swarm/init", &request).await.unwrap();
         assert!(!answer.is_ok(), "{bad}");
         assert!(!answer.message().is_empty(), "{bad}");
-        assert_eq!(cluster.client(0).info().await.unwrap().local_node_state, "inactive", "{bad}");
+        assert_eq!(
+            cluster.client(0).info().await.unwrap().local_node_state,
+            Some(LocalNodeState::Inactive),
+            "{bad}"
+        );
     }
     cluster.init(0).await.unwrap();
     let again = cluster.client(0).post("/swarm/init", &InitRequest::default()).await.unwrap();

@@ -24,6 +24,7 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::mesh_load::MeshLoad;
 use harness::services::{IMAGE, TestRuntime, TestSpec, TestTask};
 use harness::{netns, run};
+use model::object::NodeState;
 use model::object::ports::PortProtocol;
 use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
 use serde_json::json;
@@ -301,7 +302,7 @@ async fn no_request_fails_after_a_disconnected_node_is_marked_down() {
     // Disconnect a host while clients send requests. Only requests that are in progress on this host may fail.
     let during = MeshLoad::start(hosts.command(0, PEER), (4, 0), &doors);
     hosts.unplug(2).unwrap();
-    cluster.wait_for_node_state(2, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(2, NodeState::Down, SOON).await.unwrap();
     let during = during.finish().await.unwrap();
     eprintln!("failures before the node was marked down: {:?}", during.failures);
     assert!(during.failed <= 8, "{:?}", during.failures);

@@ -9,6 +9,7 @@ use harness::binary;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::services::{TestRuntime, TestSpec};
 use model::engine_api::mesh::{MeshConnections, MeshService, MeshView};
+use model::wire::mesh::EndpointState;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -119,7 +120,9 @@ async fn every_node_shows_its_connections_without_managers() {
     let counted =
         cluster.wait_until("the node counts 12 open connections and two serving tasks", SOON, async || {
             let seen = service_view(&cluster, 1, "web").await;
-            let serves = seen.endpoints.iter().filter(|endpoint| endpoint.state == "serving").count() == 2;
+            let serves =
+                seen.endpoints.iter().filter(|endpoint| endpoint.state == EndpointState::Serving).count()
+                    == 2;
             if serves && seen.connections.open == 12 { Ok(seen) } else { Err(format!("{seen:?}")) }
         });
     let seen = counted.await.unwrap();

@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use harness::cluster::{SOON, TestCluster};
 use harness::netns::{self, NetworkHosts};
 use harness::node::NodeOptions;
+use model::engine_api::node::ManagerReachability;
 
 /// Starts a cluster whose daemons choose their own addresses.
 async fn cluster_on_hosts(hosts: &NetworkHosts, managers: usize) -> TestCluster {
@@ -44,7 +45,9 @@ async fn wait_until_all_found(cluster: &TestCluster, managers: usize) {
                         continue;
                     }
                     let manager = node.manager_status.unwrap_or_default();
-                    if manager.addr != addr.to_string() || manager.reachability != "reachable" {
+                    if manager.addr != addr.to_string()
+                        || manager.reachability != ManagerReachability::Reachable
+                    {
                         return Err(format!("manager {name}: {manager:?}"));
                     }
                     let member = raft.members.iter().find(|member| member.node_id == node.id);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use harness::cluster::{SOON, TestCluster};
 use harness::loads::{LoadOptions, WriteLoad};
 use harness::netns;
+use model::object::NodeState;
 use model::time::Clock;
 use system::clock::SystemClock;
 
@@ -53,7 +54,11 @@ async fn minority_rejects_requests_and_catches_up_after_the_partition() {
                 .wait_until(&what, SOON, async || {
                     let node =
                         goes_on.node(cluster.id(*index)).await.map_err(|error| format!("{error:#}"))?;
-                    if node.status.state == "down" { Ok(()) } else { Err(node.status.state) }
+                    if node.status.state == NodeState::Down {
+                        Ok(())
+                    } else {
+                        Err(node.status.state.to_string())
+                    }
                 })
                 .await
                 .unwrap();
@@ -80,10 +85,10 @@ async fn disconnected_worker_is_marked_down_and_returns() {
     for _ in 0..3 {
         let pulled = SystemClock.monotonic();
         hosts.unplug(1).unwrap();
-        cluster.wait_for_node_state(1, "down", SOON).await.unwrap();
+        cluster.wait_for_node_state(1, NodeState::Down, SOON).await.unwrap();
         eprintln!("disconnected, marked down after {:?}", SystemClock.monotonic().since(pulled));
         hosts.plug(1).unwrap();
-        cluster.wait_for_node_state(1, "ready", SOON).await.unwrap();
+        cluster.wait_for_node_state(1, NodeState::Ready, SOON).await.unwrap();
     }
 }
 

@@ -13,6 +13,7 @@ use harness::docker::{DockerCommand, ProgramOutput};
 use harness::engine::{TestEngine, start_engines};
 use harness::node::TestDaemon;
 use harness::services::{TestRuntime, TestTask};
+use model::object::NodeState;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
@@ -107,7 +108,7 @@ async fn docker_commands_reach_tasks_on_every_node() {
     };
     let output = fails().await;
     assert!(output.code != Some(0) && !output.stderr.is_empty(), "{output:?}");
-    cluster.wait_for_node_state(2, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(2, NodeState::Down, SOON).await.unwrap();
     let output = fails().await;
     assert!(output.code != Some(0) && output.stderr.contains("is down"), "{output:?}");
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use harness::cluster::{SOON, TestCluster};
 use harness::run;
+use model::engine_api::system::LocalNodeState;
 use model::identity::NodeIdentity;
+use model::object::NodeState;
 use model::time::Clock;
 use system::clock::SystemClock;
 use system::shutdown::BackgroundTasks;
@@ -77,9 +79,9 @@ async fn wait_until_data_deleted(cluster: &TestCluster, index: usize) {
                 .into_iter()
                 .filter(|name| folder.join(name).exists())
                 .collect();
-            match (info.local_node_state.as_str(), left.is_empty()) {
-                ("inactive", true) => Ok(()),
-                (state, _) => Err(format!("{state}, remaining files: {left:?}")),
+            match (info.local_node_state, left.is_empty()) {
+                (Some(LocalNodeState::Inactive), true) => Ok(()),
+                (state, _) => Err(format!("{state:?}, remaining files: {left:?}")),
             }
         })
         .await
@@ -101,7 +103,7 @@ async fn join_with_new_id(cluster: &mut TestCluster, index: usize, members: usiz
 async fn node_removed_while_down_deletes_its_data_when_it_returns() {
     let mut cluster = TestCluster::new(3, 1).await.unwrap();
     cluster.nodes[3].kill();
-    cluster.wait_for_node_state(3, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(3, NodeState::Down, SOON).await.unwrap();
     remove(&cluster, 3, false).await;
     let before = SystemClock.monotonic();
     cluster.nodes[3].launch().await.unwrap();
@@ -128,7 +130,7 @@ async fn certificate_of_a_removed_node_is_rejected_permanently() {
     let mut cluster = TestCluster::new(3, 2).await.unwrap();
     let identity = identity_of(&cluster, 4);
     cluster.nodes[4].kill();
-    cluster.wait_for_node_state(4, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(4, NodeState::Down, SOON).await.unwrap();
     let ghost = StolenIdentity::of(identity.clone());
     for index in 0..4 {
         ghost.connect(&cluster, index).await.unwrap(); // the certificate is valid until the node is removed
@@ -169,7 +171,7 @@ async fn wait_until_disconnected(cluster: &TestCluster, index: usize) {
             let node = cluster.client(leader).node(id).await.map_err(|error| format!("{error:#}"))?;
             let status = node.status;
             assert_ne!(status.message, "heartbeat failure", "the node should announce that it stops");
-            if (status.state.as_str(), status.message.as_str()) == ("disconnected", STOPPED) {
+            if (status.state, status.message.as_str()) == (NodeState::Disconnected, STOPPED) {
                 Ok(())
             } else {
                 Err(format!("{}: {}", status.state, status.message))

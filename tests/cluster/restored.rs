@@ -6,12 +6,15 @@ use std::path::Path;
 use harness::cluster::{SOON, TestCluster};
 use harness::netns;
 use harness::node::NodeOptions;
+use model::engine_api::node::ManagerReachability;
+use model::object::NodeState;
 
 /// Copies the files of a stopped daemon.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
-        let (entry, to) = (entry.as_ref().unwrap(), to.join(entry.as_ref().unwrap().file_name()));
+        let entry = entry.unwrap();
+        let to = to.join(entry.file_name());
         match entry.file_type().unwrap() {
             kind if kind.is_dir() => copy(&entry.path(), &to),
             kind if kind.is_file() => drop(fs::copy(entry.path(), to).unwrap()),
@@ -42,7 +45,7 @@ async fn voters(cluster: &TestCluster, through: usize) -> Result<Vec<u64>, Strin
     let managers = nodes.iter().filter_map(|node| node.manager_status.as_ref());
     if raft.members.len() != 3
         || raft.members.iter().any(|member| !member.voter)
-        || managers.clone().any(|manager| manager.reachability != "reachable")
+        || managers.clone().any(|manager| manager.reachability != ManagerReachability::Reachable)
     {
         return Err(format!("{:?} {:?}", raft.members, managers.collect::<Vec<_>>()));
     }
@@ -108,13 +111,14 @@ async fn copy_of_a_node_is_rejected_and_the_original_stays() {
     let refused = async || {
         let info = cluster.client(copied).info().await.map_err(|error| format!("{error:#}"))?;
         let is_refused = info.error.contains(&original.to_string()) && info.error.contains("swarm leave");
-        if is_refused { Ok(()) } else { Err(format!("{} {}", info.local_node_state, info.error)) }
+        if is_refused { Ok(()) } else { Err(format!("{:?} {}", info.local_node_state, info.error)) }
     };
     cluster.wait_until("the copy reports the original", SOON, refused).await.unwrap();
     let reported = async || {
         let node = cluster.client(0).node(cluster.id(1)).await.map_err(|error| format!("{error:#}"))?;
         let names_copy = node.status.message.contains(&cluster.nodes[copied].addr().to_string());
-        let is_original = node.status.state == "ready" && node.status.addr == original.ip().to_string();
+        let is_original =
+            node.status.state == NodeState::Ready && node.status.addr == original.ip().to_string();
         if names_copy && is_original { Ok(()) } else { Err(format!("{:?}", node.status)) }
     };
     cluster.wait_until("the manager reports the copy", SOON, reported).await.unwrap();

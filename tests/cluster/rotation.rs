@@ -10,6 +10,8 @@ use harness::cluster::{SOON, TestCluster};
 use harness::commands::run_swarm;
 use harness::node::NodeOptions;
 use harness::services::TestRuntime;
+use model::engine_api::system::LocalNodeState;
+use model::object::NodeState;
 use serde_json::{Value, json};
 
 /// Runs a `swarm` command on a manager and returns its output. Panics if the command fails.
@@ -37,8 +39,8 @@ async fn unlock(client: &NodeClient, key: &str) -> u16 {
 
 async fn wait_until_locked(cluster: &TestCluster, index: usize) {
     let state = async || match cluster.client(index).info().await.map_err(|error| error.to_string())? {
-        info if info.local_node_state == "locked" => Ok(()),
-        info => Err(info.local_node_state),
+        info if info.local_node_state == Some(LocalNodeState::Locked) => Ok(()),
+        info => Err(format!("{:?}", info.local_node_state)),
     };
     cluster.wait_until("the manager is locked", SOON, state).await.unwrap();
 }
@@ -60,7 +62,9 @@ async fn wait_for_unlock_key(cluster: &TestCluster, managers: &[usize], version:
 async fn tokens_and_unlock_keys_can_be_rotated_while_nodes_are_down() {
     let mut cluster = TestCluster::new(3, 2).await.unwrap();
     let leader = cluster.leader(SOON).await.unwrap();
-    let (worker, manager, other) = (4, (leader + 1) % 3, (leader + 2) % 3);
+    let worker = 4;
+    let manager = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let client = cluster.client(leader);
     let elsewhere = [worker, manager].map(|index| format!("node.id!={}", cluster.id(index)));
     let service = TestRuntime::Process
@@ -71,7 +75,7 @@ async fn tokens_and_unlock_keys_can_be_rotated_while_nodes_are_down() {
 
     // Rotate the join tokens while a worker is down.
     cluster.nodes[worker].kill();
-    cluster.wait_for_node_state(worker, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(worker, NodeState::Down, SOON).await.unwrap();
     let old = client.swarm().await.unwrap().join_tokens.unwrap();
     let output = swarm_ok(&cluster, other, &["join-token", "--rotate", "worker"]).await;
     let first = client.swarm().await.unwrap().join_tokens.unwrap();
@@ -90,7 +94,7 @@ async fn tokens_and_unlock_keys_can_be_rotated_while_nodes_are_down() {
         let refused = format!("{refused:#}");
         assert!(refused.contains("A valid join token is necessary to join this cluster"), "{refused}");
     }
-    assert_eq!(cluster.client(third).info().await.unwrap().local_node_state, "inactive");
+    assert_eq!(cluster.client(third).info().await.unwrap().local_node_state, Some(LocalNodeState::Inactive));
     assert_eq!(client.nodes().await.unwrap().len(), 5, "a rejected node should not be listed");
     cluster.join_with(third, leader, &new.worker).await.unwrap();
     cluster.join_with(fourth, leader, &new.manager).await.unwrap();
@@ -107,7 +111,7 @@ async fn tokens_and_unlock_keys_can_be_rotated_while_nodes_are_down() {
     wait_for_unlock_key(&cluster, &[manager, leader, other, fourth], 1).await;
     let mut keys = vec![unlock_key(&client).await];
     cluster.nodes[manager].kill();
-    cluster.wait_for_node_state(manager, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(manager, NodeState::Down, SOON).await.unwrap();
     for version in [2, 3] {
         swarm_ok(&cluster, other, &["unlock-key", "--rotate"]).await;
         keys.push(unlock_key(&client).await);

@@ -8,6 +8,7 @@ use harness::cluster::{SOON, TestCluster};
 use harness::loads::{LoadOptions, WriteLoad, WriteLoadReport};
 use harness::sample;
 use model::engine_api::swarm::InitRequest;
+use model::object::NodeState;
 use model::time::{Clock, Monotonic};
 use system::clock::SystemClock;
 
@@ -138,10 +139,10 @@ async fn killed_worker_is_marked_down_and_returns() {
     for _ in 0..3 {
         cluster.nodes[1].kill();
         let killed = now();
-        cluster.wait_for_node_state(1, "down", SOON).await.unwrap();
+        cluster.wait_for_node_state(1, NodeState::Down, SOON).await.unwrap();
         eprintln!("worker killed, marked down after {:?}", now().since(killed));
         cluster.nodes[1].launch().await.unwrap();
-        cluster.wait_for_node_state(1, "ready", SOON).await.unwrap();
+        cluster.wait_for_node_state(1, NodeState::Ready, SOON).await.unwrap();
     }
 }
 

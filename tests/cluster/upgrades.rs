@@ -13,6 +13,7 @@ use harness::node::NodeOptions;
 use harness::sample;
 use harness::services::{TestRuntime, TestSpec, TestTask};
 use model::engine_api::upgrade::StateDigest;
+use model::object::NodeState;
 use serde_json::json;
 
 const OLD: &[&str] = &["--lab"];
@@ -66,7 +67,8 @@ async fn start_cluster() -> TestCluster {
     let options = options(MANAGERS, 2).into_iter().map(|node| named(node).with_argument(OLD[0])).collect();
     let cluster = TestCluster::with_slow_failure_detection(MANAGERS, options).await.unwrap();
     let mut swarm = cluster.client(0).swarm().await.unwrap();
-    (swarm.spec.raft.snapshot_interval, swarm.spec.raft.log_entries_for_slow_followers) = (20, 5);
+    swarm.spec.raft.snapshot_interval = 20;
+    swarm.spec.raft.log_entries_for_slow_followers = 5;
     let path = format!("/swarm/update?version={}", swarm.version.index);
     cluster.client(0).post(&path, &swarm.spec).await.unwrap().ok().unwrap();
     // The test stops managers for so long that their tasks would move.
@@ -216,7 +218,7 @@ async fn expect_refused_downgrade(cluster: &mut TestCluster, index: usize) {
     node.kill();
     node.set_arguments(NEXT);
     node.launch().await.unwrap();
-    cluster.wait_for_node_state(index, "ready", SOON).await.unwrap();
+    cluster.wait_for_node_state(index, NodeState::Ready, SOON).await.unwrap();
 }
 
 /// Returns the content of each file of a daemon. Omits the folders of process tasks, which are still running.

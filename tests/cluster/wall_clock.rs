@@ -3,6 +3,7 @@
 use harness::cluster::{SOON, TestCluster, options};
 use harness::faketime::wall_clock;
 use harness::loads::{LoadOptions, WriteLoad};
+use model::engine_api::system::LocalNodeState;
 use model::identity::NodeIdentity;
 
 pub const MINUTE: i64 = 60;
@@ -145,11 +146,11 @@ async fn node_with_a_long_expired_certificate_reports_it_and_can_join_again() {
     cluster.nodes[1].launch().await.unwrap();
     let client = cluster.client(1);
     let failed = async || match client.info().await {
-        Ok(info) if info.local_node_state == "error" => Ok(info),
+        Ok(info) if info.local_node_state == Some(LocalNodeState::Error) => Ok(info),
         found => Err(format!("{found:?}")),
     };
     let info = cluster.wait_until("the node reports an error", SOON, failed).await.unwrap();
-    assert_eq!((info.local_node_state.as_str(), info.error.as_str()), ("error", EXPIRED));
+    assert_eq!((info.local_node_state, info.error.as_str()), (Some(LocalNodeState::Error), EXPIRED));
     assert!(cluster.nodes[1].log().contains(EXPIRED));
     let refused = client.leave(false).await.unwrap_err().to_string();
     assert!(refused.contains("--force"), "{refused}");
@@ -158,7 +159,7 @@ async fn node_with_a_long_expired_certificate_reports_it_and_can_join_again() {
         "the node should keep its identity until it leaves"
     );
     client.leave(true).await.unwrap();
-    assert_eq!(client.info().await.unwrap().local_node_state, "inactive");
+    assert_eq!(client.info().await.unwrap().local_node_state, Some(LocalNodeState::Inactive));
     let before = cluster.id(1).to_owned();
     cluster.clear_id(1);
     clock.set(0).unwrap();

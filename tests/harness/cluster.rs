@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::join_all;
+use model::engine_api::optional_word;
 use model::engine_api::swarm::{InitRequest, JoinRequest};
+use model::object::NodeState;
 
 use crate::client::NodeClient;
 use crate::node::{NodeOptions, TestDaemon};
@@ -162,7 +164,9 @@ impl TestCluster {
             let waiting: Vec<&str> = expected
                 .iter()
                 .map(|index| self.id(*index))
-                .filter(|id| !nodes.iter().any(|node| node.id == *id && node.status.state == "ready"))
+                .filter(|id| {
+                    !nodes.iter().any(|node| node.id == *id && node.status.state == NodeState::Ready)
+                })
                 .collect();
             if !waiting.is_empty() {
                 return Err(format!("not ready: {waiting:?}"));
@@ -184,7 +188,7 @@ impl TestCluster {
     pub async fn wait_for_node_state(
         &self,
         index: usize,
-        state: &str,
+        state: NodeState,
         deadline: Duration,
     ) -> anyhow::Result<()> {
         let what = format!("{} is {state}", self.nodes[index].name());
@@ -192,7 +196,7 @@ impl TestCluster {
             let leader = self.current_leader().await?;
             let node =
                 self.client(leader).node(self.id(index)).await.map_err(|error| format!("{error:#}"))?;
-            if node.status.state == state { Ok(()) } else { Err(node.status.state) }
+            if node.status.state == state { Ok(()) } else { Err(node.status.state.to_string()) }
         })
         .await
     }
@@ -259,7 +263,9 @@ impl TestCluster {
             match client.info().await {
                 Ok(info) => lines.push(format!(
                     "  own state: {}, manager: {}, {}",
-                    info.local_node_state, info.control_available, info.error
+                    optional_word::text(info.local_node_state),
+                    info.control_available,
+                    info.error
                 )),
                 Err(error) => lines.push(format!("  own state: {error:#}")),
             }
@@ -267,7 +273,8 @@ impl TestCluster {
                 Ok(nodes) => lines.extend(nodes.iter().map(|other| {
                     let manager = other.manager_status.as_ref();
                     let leads = if manager.is_some_and(|manager| manager.leader) { " leader" } else { "" };
-                    let reachability = manager.map_or("worker", |manager| manager.reachability.as_str());
+                    let reachability =
+                        manager.map_or("worker".into(), |manager| manager.reachability.to_string());
                     format!("  {} {} {reachability}{leads}", other.id, other.status.state)
                 })),
                 Err(error) => lines.push(format!("  nodes: {error:#}")),

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use agent::runtime::docker::write_image_metrics;
 use api::LocalState;
+use model::engine_api::system::LocalNodeState;
 use model::member_state::MemberState;
 use model::metrics::{MetricsPage, escape_label_value};
 use transport::Transport;
@@ -43,14 +44,8 @@ fn write_daemon(page: &mut MetricsPage, state: &LocalState) {
     let labels =
         format!("version=\"{}\",build=\"{}\"", env!("CARGO_PKG_VERSION"), escape_label_value(build::id()));
     page.sample("swarm_build_info", &labels, 1);
-    let state = match state {
-        LocalState::Inactive => "inactive",
-        LocalState::Pending => "pending",
-        LocalState::Active => "active",
-        LocalState::Error(_) => "error",
-        LocalState::Locked => "locked",
-    };
-    let all = ["inactive", "pending", "active", "error", "locked"];
+    let state = state.to_api().to_string();
+    let all = LocalNodeState::ALL.map(|state| state.to_string());
     page.count_by_label("swarm_node_state", "Current state of this node", "state", all, [state]);
     page.family("swarm_log_problems_total", "counter", "Number of log lines about problems, by level");
     for (level, count) in log::problems() {
@@ -85,15 +80,10 @@ fn write_node(page: &mut MetricsPage, running: &RunningNode) {
 
 fn write_gossip(page: &mut MetricsPage, running: &RunningNode) {
     let members = running.gossip.members();
-    let word = |state| match state {
-        MemberState::Alive => "alive",
-        MemberState::Suspect => "suspect",
-        MemberState::Down => "down",
-        MemberState::Left => "left",
-    };
-    let states = members.iter().map(|member| word(member.state));
+    let all = MemberState::ALL.map(|state| state.to_string());
+    let states = members.iter().map(|member| member.state.to_string());
     let help = "Number of other nodes, by gossip state";
-    page.count_by_label("swarm_gossip_members", help, "state", ["alive", "suspect", "down", "left"], states);
+    page.count_by_label("swarm_gossip_members", help, "state", all, states);
     let counters = running.gossip.counters();
     let help = "Number of times that this node suspected another node of having failed";
     page.counter("swarm_gossip_suspicions_total", help, counters.suspicions);

@@ -73,7 +73,7 @@ pub fn gossip(running: &Arc<RunningNode>) -> Vec<GossipMember> {
         node_id: running.node.to_string(),
         hostname: running.about.borrow().description.hostname.clone(),
         addr: file.advertise.to_string(),
-        state: "alive".into(),
+        state: MemberState::Alive,
         generation: file.generation,
         manager: running.manager().is_some(),
         seen_by: seen_by.clone(),
@@ -84,20 +84,11 @@ pub fn gossip(running: &Arc<RunningNode>) -> Vec<GossipMember> {
         node_id: member.id.node.to_string(),
         hostname: hostname(member).unwrap_or_default(),
         addr: member.id.addr.to_string(),
-        state: word(member.state).into(),
+        state: member.state,
         generation: member.id.generation,
         manager: member.id.manager,
         seen_by: seen_by.clone(),
         round_trip_ms: running.transport.round_trip(member.id.node).map(|time| time.as_secs_f64() * 1e3),
     });
     std::iter::once(me).chain(others).collect()
-}
-
-fn word(state: MemberState) -> &'static str {
-    match state {
-        MemberState::Alive => "alive",
-        MemberState::Suspect => "suspect",
-        MemberState::Down => "down",
-        MemberState::Left => "left",
-    }
 }

@@ -1,6 +1,7 @@
 //! Names, states, errors and reservations of tasks.
 
 use model::engine_api::task::TaskSpec;
+use model::object::TaskState;
 
 use crate::component::{Mark, Shape, Tone};
 use crate::text;
@@ -32,24 +33,27 @@ impl Reserved {
     }
 }
 
-/// Returns the mark for the state of a task. `state` is a name from Docker's API, such as `running`.
-pub fn mark(state: &str) -> Mark {
+/// Returns the mark for the state of a task.
+pub fn mark(state: TaskState) -> Mark {
     let (shape, tone) = match state {
-        "running" => (Shape::Circle, Tone::Plain),
-        "new" | "pending" => (Shape::DashedRing, Tone::Warn),
-        "assigned" | "accepted" | "preparing" | "ready" | "starting" => (Shape::HalfCircle, Tone::Busy),
-        "failed" | "rejected" | "orphaned" => (Shape::CrossedSquare, Tone::Bad),
-        "complete" => (Shape::Check, Tone::Plain),
-        // All other states, such as `shutdown`, mean that the task was stopped on request.
-        _ => (Shape::Bars, Tone::Plain),
+        TaskState::Running => (Shape::Circle, Tone::Plain),
+        TaskState::New | TaskState::Pending => (Shape::DashedRing, Tone::Warn),
+        TaskState::Assigned
+        | TaskState::Accepted
+        | TaskState::Preparing
+        | TaskState::Ready
+        | TaskState::Starting => (Shape::HalfCircle, Tone::Busy),
+        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => (Shape::CrossedSquare, Tone::Bad),
+        TaskState::Complete => (Shape::Check, Tone::Plain),
+        TaskState::Shutdown | TaskState::Remove => (Shape::Bars, Tone::Plain),
     };
-    Mark::new(shape, tone).labelled(state)
+    Mark::new(shape, tone).labelled(&state.to_string())
 }
 
 /// Returns the mark and the text for the state of a task. The mark has no label for screen readers, because the text is
 /// next to it.
-pub fn state(state: &str) -> (Mark, String) {
-    (mark(state).labelled(""), text::capitalized(state))
+pub fn state(state: TaskState) -> (Mark, String) {
+    (mark(state).labelled(""), text::capitalized(&state.to_string()))
 }
 
 /// Returns the exit code from the error of a task, or `None` if the error contains no exit code.
@@ -83,16 +87,16 @@ mod tests {
     fn only_deviating_states_have_a_colour() {
         #[rustfmt::skip]
         let cases = [
-            ("running",  Shape::Circle,        Tone::Plain),
-            ("pending",  Shape::DashedRing,    Tone::Warn),
-            ("starting", Shape::HalfCircle,    Tone::Busy),
-            ("failed",   Shape::CrossedSquare, Tone::Bad),
-            ("rejected", Shape::CrossedSquare, Tone::Bad),
-            ("complete", Shape::Check,         Tone::Plain),
-            ("shutdown", Shape::Bars,          Tone::Plain),
+            (TaskState::Running,  Shape::Circle,        Tone::Plain),
+            (TaskState::Pending,  Shape::DashedRing,    Tone::Warn),
+            (TaskState::Starting, Shape::HalfCircle,    Tone::Busy),
+            (TaskState::Failed,   Shape::CrossedSquare, Tone::Bad),
+            (TaskState::Rejected, Shape::CrossedSquare, Tone::Bad),
+            (TaskState::Complete, Shape::Check,         Tone::Plain),
+            (TaskState::Shutdown, Shape::Bars,          Tone::Plain),
         ];
         for (state, shape, tone) in cases {
-            assert_eq!(mark(state), Mark::new(shape, tone).labelled(state));
+            assert_eq!(mark(state), Mark::new(shape, tone).labelled(&state.to_string()));
         }
     }
 

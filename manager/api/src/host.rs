@@ -16,7 +16,7 @@ use hyper::StatusCode;
 use model::engine_api::access::AuditAnswer;
 use model::engine_api::mesh::MeshView;
 use model::engine_api::problem::Problem;
-use model::engine_api::system::{DebugInfo, GossipMember, RaftStatus};
+use model::engine_api::system::{DebugInfo, GossipMember, LocalNodeState, RaftStatus};
 use model::error_chain::Report;
 use model::identity::UnlockKey;
 use model::object::cluster::{Authority, ExternalAuthority};
@@ -344,6 +344,18 @@ pub enum LocalState {
     /// The node belongs to a cluster, but cannot take part in it.
     Error(NodeFailure),
     Locked,
+}
+
+impl LocalState {
+    pub fn to_api(&self) -> LocalNodeState {
+        match self {
+            Self::Inactive => LocalNodeState::Inactive,
+            Self::Pending => LocalNodeState::Pending,
+            Self::Active => LocalNodeState::Active,
+            Self::Error(_) => LocalNodeState::Error,
+            Self::Locked => LocalNodeState::Locked,
+        }
+    }
 }
 
 /// Why a node cannot take part in its cluster.

@@ -348,7 +348,7 @@ impl ManagerHandle {
                     from: addr.to_string(),
                     action: if from.is_some() { "node renew" } else { "node join" }.into(),
                     object: AuditObject { kind: "node".into(), id: result.node, name: String::new() },
-                    outcome: outcome.into(),
+                    outcome,
                     error: redact::text(&result.error),
                     ..AuditRecord::default()
                 })

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use model::identity::certificate::certificates_from_pem;
 use model::identity::{NodeCertificate, ValueDecryptionKey};
 use model::limits::FRAME_BYTES_MAX;
-use model::object::{NodeDescription, NodeRole, TaskState, TaskStatus};
+use model::object::{NodeDescription, NodeRole, NodeState, TaskState, TaskStatus};
 use model::random::SystemRandom;
 use model::wire::assignment::{AssignmentUpdate, TaskReport};
 use model::wire::join::{NodeJoinResponse, RenewRequest};
@@ -43,7 +43,8 @@ impl SessionAttacker {
         let hello = NodeMessage::Describe { description: Box::new(description), addr, seal: key.public() };
         write_message(&mut stream.send, &hello).await.unwrap();
         let (sender, received) = mpsc::channel(1024);
-        let (tasks, mut recv) = (BackgroundTasks::new(), stream.recv);
+        let tasks = BackgroundTasks::new();
+        let mut recv = stream.recv;
         let say = Arc::new(Mutex::new(stream.send));
         let answers = say.clone();
         tasks.spawn_until_stopped(async move {
@@ -244,7 +245,7 @@ async fn worker_certificate_gives_access_only_to_its_own_tasks_and_secrets() {
 
     // The attack has not changed anything for the other node.
     let after = client.node(cluster.id(2)).await.unwrap();
-    assert_eq!((&*after.status.state, &after.status.addr), ("ready", &victim.status.addr));
+    assert_eq!((after.status.state, &after.status.addr), (NodeState::Ready, &victim.status.addr));
     assert_eq!(after.description, victim.description);
     cluster.nodes[1].launch().await.unwrap();
     cluster.all_ready(SOON).await.unwrap();

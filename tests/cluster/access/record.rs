@@ -1,5 +1,8 @@
 //! The audit log: it records who did what, from where and with which outcome, and contains no secrets.
 
+use model::engine_api::access::AuditOutcome;
+use model::object::AccessRole;
+
 use super::*;
 
 #[tokio::test]
@@ -42,17 +45,17 @@ async fn audit_log_records_who_did_what_but_no_secrets() {
         let created = find("the creation", &|one| one.action == "service create" && one.status == 201);
         assert_eq!((created.who.kind.as_str(), created.who.name.as_str()), ("client", "alice"));
         assert_eq!(
-            (created.who.role.as_str(), created.who.serial.as_str()),
-            ("operator", alice.serial.as_str())
+            (created.who.role, created.who.serial.as_str()),
+            (Some(AccessRole::Operator), alice.serial.as_str())
         );
         assert_eq!((created.object.kind.as_str(), created.object.id.as_str()), ("service", id.as_str()));
-        assert_eq!((created.object.name.as_str(), created.outcome.as_str()), ("shop_web", "done"));
+        assert_eq!((created.object.name.as_str(), created.outcome), ("shop_web", AuditOutcome::Done));
         assert_eq!((created.node.as_str(), created.path.as_str()), (cluster.id(1), "/services/create"));
         assert!(created.from.starts_with("127.") && created.duration > 0.0 && !created.id.is_empty());
         let failed = find("the failure", &|one| one.action == "service create" && one.status == 400);
-        assert_eq!((failed.outcome.as_str(), failed.error.as_str()), ("failed", "invalid JSON"));
+        assert_eq!((failed.outcome, failed.error.as_str()), (AuditOutcome::Failed, "invalid JSON"));
         let refused = find("the refusal", &|one| one.action == "swarm update");
-        assert_eq!((refused.outcome.as_str(), refused.status), ("refused", 403));
+        assert_eq!((refused.outcome, refused.status), (AuditOutcome::Refused, 403));
         assert_eq!(refused.flags, ["rotateWorkerToken=true", "version=1"]);
         let removed = find("the removal", &|one| one.action == "service remove" && one.status == 200);
         assert_eq!(
@@ -62,8 +65,9 @@ async fn audit_log_records_who_did_what_but_no_secrets() {
         assert!(removed.who.pid.is_some_and(|pid| pid > 0) && removed.from.starts_with("unix:///"));
         assert_eq!((removed.object.id.as_str(), removed.object.name.as_str()), (id.as_str(), "shop_web"));
         find("the missing service", &|one| one.action == "service remove" && one.status == 404);
-        let joined =
-            find("the join of the second manager", &|one| one.action == "node join" && one.outcome == "done");
+        let joined = find("the join of the second manager", &|one| {
+            one.action == "node join" && one.outcome == AuditOutcome::Done
+        });
         assert_eq!(joined.object.id, cluster.id(1));
         let certificate = find("the certificate", &|one| one.action == "client-cert create");
         assert_eq!(
@@ -76,7 +80,7 @@ async fn audit_log_records_who_did_what_but_no_secrets() {
     }
     let narrow = audit(&cluster, 0, "user=alice&outcome=done").await.records;
     assert!(narrow.iter().any(|one| one.action == "service create"));
-    assert!(narrow.iter().all(|one| one.who.name == "alice" && one.outcome == "done"));
+    assert!(narrow.iter().all(|one| one.who.name == "alice" && one.outcome == AuditOutcome::Done));
     assert_eq!(audit(&cluster, 0, "limit=1").await.records.len(), 1);
     assert!(audit(&cluster, 0, "local=1").await.records.iter().all(|one| one.node != cluster.id(1)));
 

@@ -3,7 +3,9 @@
 use harness::cluster::{SOON, TestCluster};
 use harness::services::TestRuntime;
 use model::engine_api::node::Node;
-use model::engine_api::system::GossipMember;
+use model::engine_api::system::{GossipMember, LocalNodeState};
+use model::member_state::MemberState;
+use model::object::NodeState;
 
 pub async fn all_managers_show_the_same_nodes_after_init_and_join() {
     let cluster = TestCluster::new(3, 2).await.unwrap();
@@ -11,7 +13,7 @@ pub async fn all_managers_show_the_same_nodes_after_init_and_join() {
     for index in 0..3 {
         let nodes = cluster.client(index).nodes().await.unwrap();
         assert_eq!(nodes.len(), 5);
-        assert!(nodes.iter().all(|node| node.status.state == "ready"), "{nodes:?}");
+        assert!(nodes.iter().all(|node| node.status.state == NodeState::Ready), "{nodes:?}");
         assert_eq!(nodes.iter().filter(|node| node.manager_status.is_some()).count(), 3);
         let addresses: Vec<String> =
             (0..5).map(|index| cluster.nodes[index].addr().ip().to_string()).collect();
@@ -26,7 +28,7 @@ pub async fn all_managers_show_the_same_nodes_after_init_and_join() {
         assert_eq!(refused.status, 503);
         assert!(refused.message().contains("Worker nodes can't be used"), "{}", refused.message());
         let info = cluster.client(index).info().await.unwrap();
-        assert_eq!((info.local_node_state.as_str(), info.control_available), ("active", false));
+        assert_eq!((info.local_node_state, info.control_available), (Some(LocalNodeState::Active), false));
     }
 }
 
@@ -50,15 +52,15 @@ pub async fn lost_leader_and_its_tasks_are_replaced() {
 pub async fn gossip_reports_the_loss_and_the_return_of_a_node() {
     const WORKER: usize = 3;
     let mut cluster = TestCluster::new(3, 1).await.unwrap();
-    wait_for_gossip(&cluster, WORKER, "alive").await;
+    wait_for_gossip(&cluster, WORKER, MemberState::Alive).await;
     cluster.nodes[WORKER].kill();
-    wait_for_gossip(&cluster, WORKER, "down").await;
+    wait_for_gossip(&cluster, WORKER, MemberState::Down).await;
     cluster.nodes[WORKER].launch().await.unwrap();
-    wait_for_gossip(&cluster, WORKER, "alive").await;
+    wait_for_gossip(&cluster, WORKER, MemberState::Alive).await;
 }
 
 /// Waits until the gossip of each manager has this state for a node.
-async fn wait_for_gossip(cluster: &TestCluster, node: usize, state: &str) {
+async fn wait_for_gossip(cluster: &TestCluster, node: usize, state: MemberState) {
     for manager in (0..cluster.nodes.len()).filter(|index| cluster.is_manager(*index)) {
         let has_state = async || {
             let response =

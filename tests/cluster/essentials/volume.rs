@@ -4,6 +4,7 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::engine::start_engines;
 use harness::services::{TestRuntime, TestTask};
+use model::object::NodeState;
 use serde_json::{Value, json};
 
 pub async fn database_waits_for_its_node_and_finds_its_data_again() {
@@ -28,7 +29,7 @@ pub async fn database_waits_for_its_node_and_finds_its_data_again() {
 
     // The node is lost. Another node is free, but does not have the data.
     cluster.nodes[index].kill();
-    cluster.wait_for_node_state(index, "down", SOON).await.unwrap();
+    cluster.wait_for_node_state(index, NodeState::Down, SOON).await.unwrap();
     let waits = "which is down and has the volume shop_data";
     let shown = run_swarm(&cluster.nodes[0], &["service", "ps", "--no-trunc", "db"], "").await.unwrap();
     assert!(shown.stdout.contains(waits), "{shown:?}");
@@ -37,7 +38,7 @@ pub async fn database_waits_for_its_node_and_finds_its_data_again() {
 
     // The node returns, and the container still runs.
     cluster.nodes[index].launch().await.unwrap();
-    cluster.wait_for_node_state(index, "ready", SOON).await.unwrap();
+    cluster.wait_for_node_state(index, NodeState::Ready, SOON).await.unwrap();
     assert_eq!(running(&cluster).await.id, first.id, "the task continues");
 
     // A new specification starts on the same node, with the same data, and so does a new service with the same name.

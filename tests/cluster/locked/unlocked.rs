@@ -13,6 +13,7 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::node::TestDaemon;
 use harness::sample;
 use model::engine_api::swarm::{InitRequest, JoinRequest};
+use model::engine_api::system::LocalNodeState;
 use model::identity::UnlockKey;
 use model::random::{Random, SeededRandom};
 use serde_json::Value;
@@ -63,9 +64,12 @@ async fn new_manager_of_a_locked_cluster_never_stores_its_key_unencrypted() {
     let unlock_key = key(&cluster, 0).await;
     let tokens = cluster.client(0).swarm().await.unwrap().join_tokens.unwrap();
     let dropped = async |cluster: &TestCluster, index: usize| {
-        let gone = async || match cluster.nodes[index].state_folder().join("raft").exists() {
-            true => Err("its Raft data still exists".into()),
-            false => Ok(()),
+        let gone = async || {
+            if cluster.nodes[index].state_folder().join("raft").exists() {
+                Err("its Raft data still exists".into())
+            } else {
+                Ok(())
+            }
         };
         cluster.wait_until("the demoted manager has deleted its Raft data", SOON, gone).await.unwrap();
     };
@@ -99,9 +103,9 @@ async fn new_manager_of_a_locked_cluster_never_stores_its_key_unencrypted() {
         let late = cluster.nodes[index].log().contains("this manager's unlock key changed");
         assert!(!late, "{} should lock its key before it becomes a manager", cluster.nodes[index].name());
         cluster.nodes[index].restart().await.unwrap();
-        wait_for_state(&cluster, index, "locked").await;
+        wait_for_state(&cluster, index, LocalNodeState::Locked).await;
         assert_eq!(unlock(&cluster, index, &unlock_key).await.0, 200);
-        wait_for_state(&cluster, index, "active").await;
+        wait_for_state(&cluster, index, LocalNodeState::Active).await;
     }
     for index in [1, 2] {
         wait_for_key_versions(&cluster, &[index], 0, 1).await;
@@ -117,10 +121,12 @@ fn certificate(node: &TestDaemon) -> String {
 
 async fn wait_for_new_certificate(cluster: &TestCluster, before: &str) {
     let is_new = async || {
-        let (now, text) = (certificate(&cluster.nodes[0]), identity(&cluster.nodes[0]));
-        match now != before && !text.contains("PRIVATE KEY") && !text.contains("was here unlocked") {
-            true => Ok(()),
-            false => Err("the old certificate or an unencrypted key".into()),
+        let now = certificate(&cluster.nodes[0]);
+        let text = identity(&cluster.nodes[0]);
+        if now != before && !text.contains("PRIVATE KEY") && !text.contains("was here unlocked") {
+            Ok(())
+        } else {
+            Err("the old certificate or an unencrypted key".into())
         }
     };
     cluster
@@ -151,10 +157,12 @@ async fn interrupted_lock_is_completed_at_the_next_start() {
         interrupted += usize::from(certificate(&cluster.nodes[0]) == before);
         cluster.nodes[0].launch().await.unwrap();
         let started = async || match state(&cluster, 0).await {
-            state if state == "locked" || state == "active" => Ok(state),
-            state => Err(state),
+            state @ (LocalNodeState::Locked | LocalNodeState::Active) => Ok(state),
+            state => Err(state.to_string()),
         };
-        if cluster.wait_until("the manager is locked or active", SOON, started).await.unwrap() == "locked" {
+        if cluster.wait_until("the manager is locked or active", SOON, started).await.unwrap()
+            == LocalNodeState::Locked
+        {
             assert_eq!(unlock(&cluster, 0, &unlock_key).await.0, 200);
         }
         wait_for_key_versions(&cluster, &[0], round, 2 * round - 1).await;
@@ -178,7 +186,7 @@ async fn interrupted_lock_is_completed_at_the_next_start() {
     identity_file::save(&path, &stored).unwrap();
     let before = certificate(&cluster.nodes[0]);
     cluster.nodes[0].launch().await.unwrap();
-    wait_for_state(&cluster, 0, "locked").await;
+    wait_for_state(&cluster, 0, LocalNodeState::Locked).await;
     assert_eq!(
         certificate(&cluster.nodes[0]),
         before,

@@ -13,6 +13,7 @@ use harness::mesh_load::MeshLoad;
 use harness::node::NodeOptions;
 use harness::services::TestRuntime;
 use harness::{netns, require};
+use model::object::NodeState;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -116,12 +117,13 @@ async fn connections_survive_stopped_killed_and_upgraded_daemons() {
         [(false, &[][..]), (true, &[]), (false, &["--lab", "--simulate-next-version"])]
     {
         for index in [ENTRY, WITH_TASKS] {
-            match is_killed {
-                true => cluster.nodes[index].kill_daemon(),
-                false => drop(cluster.nodes[index].stop_daemon().await.unwrap()),
+            if is_killed {
+                cluster.nodes[index].kill_daemon();
+            } else {
+                cluster.nodes[index].stop_daemon().await.unwrap();
             }
         }
-        cluster.wait_for_node_state(WITH_TASKS, "disconnected", SOON).await.unwrap();
+        cluster.wait_for_node_state(WITH_TASKS, NodeState::Disconnected, SOON).await.unwrap();
         // This transfer is large enough to move to the bulk lane.
         echoes(&mut open, 4 << 20).await.unwrap();
         assert_eq!(get(door, "/").await.as_ref(), Ok(&task));
@@ -289,6 +291,6 @@ async fn hanging_traffic_process_is_replaced_and_node_without_daemon_is_down_aft
     assert_ne!(wait_for_processes(&cluster, ENTRY, 1).await, hanging);
     cluster.nodes[WITH_TASKS].kill_daemon();
     let started = Instant::now();
-    cluster.wait_for_node_state(WITH_TASKS, "down", 2 * SOON).await.unwrap();
+    cluster.wait_for_node_state(WITH_TASKS, NodeState::Down, 2 * SOON).await.unwrap();
     assert!((30..40).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
 }

@@ -7,6 +7,7 @@ use harness::commands::run_swarm;
 use harness::disk::SmallDisk;
 use harness::services::{TestSpec, TestTask};
 use harness::wait::wait_until;
+use model::object::NodeState;
 use serde_json::{Value, json};
 
 use super::setup::VolumeCluster;
@@ -74,7 +75,8 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
         .with("TaskTemplate.ContainerSpec.Healthcheck", health)
         .with("Labels", json!({ "swarm.copy": "5s" }));
     test.cluster.client(0).create_service(&service).await.unwrap();
-    let (task, first) = (running(&test.cluster).await, test.node_of_task().await);
+    let task = running(&test.cluster).await;
+    let first = test.node_of_task().await;
     let second = test.other_worker(first);
     let older = test.wait_for_copy("a standby copy", |copy| copy["Standby"] == true).await;
     test.wait_for_copy("a newer copy", |copy| {
@@ -90,7 +92,7 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
     test.cluster.nodes[first].kill();
     fs::write(test.folder(first, "data").with_file_name("swarm-paused"), "").unwrap();
     docker.run(&["pause", &container]).await.unwrap();
-    test.cluster.wait_for_node_state(first, "down", LATER).await.unwrap();
+    test.cluster.wait_for_node_state(first, NodeState::Down, LATER).await.unwrap();
 
     let standby = test.wait_for_copy("the standby copy", |copy| copy["Standby"] == true).await;
     let announced = model::time::Timestamp::from_rfc3339(standby["CopiedAt"].as_str().unwrap()).unwrap();

@@ -1,9 +1,9 @@
 //! The cells and the buttons of one rollout, route, volume, job or scaled service.
 
 use model::engine_api::application::{ScaledService, WaitingRollout};
-use model::engine_api::http::HttpRouteStatus;
+use model::engine_api::http::{HttpRouteState, HttpRouteStatus};
 use model::engine_api::job::{JobRunStatus, ScheduledJob};
-use model::engine_api::volume::VolumeCopySummary;
+use model::engine_api::volume::{VolumeCopySummary, VolumeNodeState};
 use model::object::job_run::JobRunState;
 use model::policy::scaling::SCALE_LABEL;
 use model::time::Timestamp;
@@ -32,10 +32,10 @@ pub fn route(route: &HttpRouteStatus, now: Timestamp) -> PartRow {
     let has_tls = route.schemes.ends_with("https");
     let address = format!("{}{}", route.host, route.path.trim_end_matches('/'));
     let problem = text::capitalized(&route.problem.replace('`', ""));
-    let condition = match &*route.state {
-        "ready" => state(Shape::Circle, Tone::Plain, "Ready".into()),
-        "closed" => state(Shape::CrossedSquare, Tone::Bad, problem),
-        _ => state(Shape::Triangle, Tone::Warn, problem),
+    let condition = match route.state {
+        HttpRouteState::Ready => state(Shape::Circle, Tone::Plain, "Ready".into()),
+        HttpRouteState::Closed => state(Shape::CrossedSquare, Tone::Bad, problem),
+        HttpRouteState::Impaired => state(Shape::Triangle, Tone::Warn, problem),
     };
     let certificate = match Timestamp::from_rfc3339(&route.expires_at) {
         Some(end) if end > now => format!("valid for {}", text::duration(end.since(now))),
@@ -61,9 +61,9 @@ pub fn volume(copy: &VolumeCopySummary, now: Timestamp) -> PartRow {
         (true, true) => format!("Standby{age}"),
         (true, false) => format!("Outdated{age}"),
     };
-    let condition = match (&*copy.node_state, copy.outdated) {
-        ("ready", false) => state(Shape::Circle, Tone::Plain, kind),
-        ("ready", true) => state(Shape::Bars, Tone::Plain, kind),
+    let condition = match (copy.node_state, copy.outdated) {
+        (VolumeNodeState::Ready, false) => state(Shape::Circle, Tone::Plain, kind),
+        (VolumeNodeState::Ready, true) => state(Shape::Bars, Tone::Plain, kind),
         (node, false) => state(Shape::CrossedSquare, Tone::Bad, format!("{kind}, but the node is {node}")),
         (node, true) => state(Shape::Triangle, Tone::Warn, format!("{kind}; the node is {node}")),
     };
@@ -79,7 +79,7 @@ pub fn volume(copy: &VolumeCopySummary, now: Timestamp) -> PartRow {
         format!("swarm volume backup --node {node} {}", copy.name),
         "Starts a backup. Depending on its mode, the tasks pause or stop while the last changes are copied.",
     );
-    let can_back_up = !copy.outdated && copy.kind != "folder" && copy.node_state == "ready";
+    let can_back_up = !copy.outdated && copy.kind != "folder" && copy.node_state == VolumeNodeState::Ready;
     PartRow {
         cells: vec![
             Cell::Text(copy.name.clone()),
@@ -111,23 +111,23 @@ pub fn job(job: &ScheduledJob, now: Timestamp) -> PartRow {
 
 /// A failure stays visible until a later run has completed, even while the next run is in progress or skipped.
 fn last_run(runs: &[JobRunStatus], now: Timestamp) -> Cell {
-    let failed = runs.iter().find(|run| run.state.parse() == Ok(JobRunState::Failed));
+    let failed = runs.iter().find(|run| run.state == JobRunState::Failed);
     let Some(run) = failed.or(runs.first()) else { return Cell::Text("none yet".into()) };
     let number = run.number;
     let reason = &run.reason;
     let started = ago(&run.started_at, now);
     let ended = ago(&run.ended_at, now);
-    match run.state.parse() {
-        Ok(JobRunState::Running) => {
+    match run.state {
+        JobRunState::Running => {
             state(Shape::HalfCircle, Tone::Busy, format!("Run {number} started {started}"))
         }
-        Ok(JobRunState::Complete) => {
-            state(Shape::Check, Tone::Plain, format!("Run {number} completed {ended}"))
-        }
-        Ok(JobRunState::Failed) => {
+        JobRunState::Complete => state(Shape::Check, Tone::Plain, format!("Run {number} completed {ended}")),
+        JobRunState::Failed => {
             state(Shape::CrossedSquare, Tone::Bad, format!("Run {number} failed {ended}: {reason}"))
         }
-        _ => state(Shape::Triangle, Tone::Warn, format!("Run {number} was {}: {reason}", run.state)),
+        JobRunState::Replaced | JobRunState::Skipped | JobRunState::Missed => {
+            state(Shape::Triangle, Tone::Warn, format!("Run {number} was {}: {reason}", run.state))
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use model::engine_api::application::{ScaledService, WaitingRollout};
 use model::engine_api::http::HttpRouteStatus;
 use model::engine_api::job::{JobRunStatus, ScheduledJob};
-use model::engine_api::volume::VolumeCopySummary;
+use model::engine_api::volume::{VolumeCopySummary, VolumeNodeState};
 
 use super::*;
 use crate::sample::context;
@@ -15,7 +15,8 @@ fn html(data: &ApplicationParts, role: AccessRole) -> String {
 }
 
 fn job(states: &[&str]) -> ScheduledJob {
-    let runs = states.iter().map(|state| JobRunStatus { state: (*state).into(), ..Default::default() });
+    let runs =
+        states.iter().map(|state| JobRunStatus { state: state.parse().unwrap(), ..Default::default() });
     ScheduledJob { name: "dump".into(), runs: runs.collect(), ..Default::default() }
 }
 
@@ -24,7 +25,7 @@ fn each_part_has_its_actions_except_for_viewers() {
     let volume = |name: &str| VolumeCopySummary {
         name: name.into(),
         hostname: "n1".into(),
-        node_state: "ready".into(),
+        node_state: VolumeNodeState::Ready,
         ..Default::default()
     };
     let data = ApplicationParts {

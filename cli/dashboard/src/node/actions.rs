@@ -1,6 +1,6 @@
 //! Buttons that change the node.
 
-use model::object::AccessRole;
+use model::object::{AccessRole, NodeAvailability, NodeRole};
 
 use super::NodePageData;
 use crate::component::Action;
@@ -22,10 +22,10 @@ pub fn actions(data: &NodePageData, drain: &str, role: AccessRole) -> Vec<Action
     };
     let drain = || availability('d', "Drain", "drain", drain);
     let pause = || availability('z', "Pause", "pause", "Keeps the tasks and starts no new ones here.");
-    let mut actions = match &*data.node.spec.availability {
+    let mut actions = match data.node.spec.availability() {
         _ if role < AccessRole::Admin => return Vec::new(),
-        "active" => vec![drain(), pause()],
-        "pause" => vec![activate(), drain()],
+        Some(NodeAvailability::Active) => vec![drain(), pause()],
+        Some(NodeAvailability::Pause) => vec![activate(), drain()],
         _ => vec![activate()],
     };
     actions.extend(change_role(data, name));
@@ -33,8 +33,8 @@ pub fn actions(data: &NodePageData, drain: &str, role: AccessRole) -> Vec<Action
 }
 
 fn change_role(data: &NodePageData, name: &str) -> Option<Action> {
-    let managers = data.overview.nodes.iter().filter(|node| node.role == "manager").count() as u64;
-    let is_manager = data.node.spec.role == "manager";
+    let managers = data.overview.nodes.iter().filter(|node| node.role == NodeRole::Manager).count() as u64;
+    let is_manager = data.node.spec.role() == Some(NodeRole::Manager);
     if is_manager && managers <= 1 {
         return None; // The cluster needs a manager.
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use askama::Template;
-use model::object::TaskState;
+use model::object::{NodeRole, TaskState};
 
 use super::NodePageData;
 use super::tasks::NodeTask;
@@ -129,7 +129,7 @@ fn steps(data: &NodePageData) -> Vec<NextStep> {
         let effect = "When the node returns, the tasks of each service are spread evenly again, according to its update settings.";
         step("Wait", effect, "Later", format!("swarm service rebalance {}", task.service))
     });
-    let remove = if data.node.spec.role == "manager" {
+    let remove = if data.node.spec.role() == Some(NodeRole::Manager) {
         let effect = "Only if the node never returns. It then no longer counts as a manager that has failed, and can be removed.";
         step("Demote it", effect, "Demote", format!("swarm node demote {name}"))
     } else {

@@ -11,7 +11,7 @@ use model::engine_api::node::Node as ApiNode;
 use model::engine_api::overview::NodeOverview;
 use model::object::node::{EngineDescription, NodeDescription, Platform};
 use model::object::placement::Constraint;
-use model::object::{Node, NodeAvailability, NodeRole};
+use model::object::{Node, NodeAvailability, NodeRole, NodeState};
 
 use super::tasks::NodeTask;
 use super::{NodePageData, names};
@@ -62,7 +62,9 @@ struct Candidate<'a> {
 /// Estimates for each task what happens to it if the node is drained.
 pub fn estimate<'a>(data: &'a NodePageData, tasks: &[NodeTask<'a>]) -> Vec<DrainEffect<'a>> {
     let is_open = |node: &&NodeOverview| {
-        node.id != data.node.id && node.state == "ready" && node.availability == "active"
+        node.id != data.node.id
+            && node.state == NodeState::Ready
+            && node.availability == NodeAvailability::Active
     };
     let mut candidates: Vec<Candidate<'a>> =
         data.overview.nodes.iter().filter(is_open).map(|node| Candidate::new(node, &data.nodes)).collect();

@@ -17,6 +17,7 @@ use model::engine_api::load::NodeLoad;
 use model::engine_api::node::Node;
 use model::engine_api::overview::{ClusterOverview, NodeOverview};
 use model::engine_api::task::Task;
+use model::object::NodeState;
 
 pub use self::summary::deviation;
 use self::tasks::NodeTask;
@@ -42,7 +43,7 @@ pub fn has_constraints(task: &Task) -> bool {
 
 impl NodePageData {
     fn is_down(&self) -> bool {
-        self.node.status.state == "down"
+        self.node.status.state == NodeState::Down
     }
 
     /// Returns the node's entry in the overview.

@@ -1,8 +1,9 @@
 //! The top of the page: state, properties and problems of the node.
 
 use askama::Template;
-use model::engine_api::node::Node;
+use model::engine_api::node::{ManagerReachability, Node};
 use model::engine_api::problem::Problem;
+use model::object::{NodeAvailability, NodeRole, NodeState};
 use model::time::Timestamp;
 
 use super::NodePageData;
@@ -15,19 +16,19 @@ use crate::part::Part;
 use crate::text;
 
 /// Returns the mark and the text for the state of a node, or `None` if the node is ready.
-pub fn deviation(state: &str) -> Option<(Mark, &'static str)> {
+pub fn deviation(state: NodeState) -> Option<(Mark, &'static str)> {
     let (shape, tone, text) = match state {
-        "ready" => return None,
-        "down" => (Shape::CrossedSquare, Tone::Bad, "Down"),
-        "disconnected" => (Shape::Bars, Tone::Warn, "Stopped"),
-        _ => (Shape::DashedRing, Tone::Warn, "Not connected"),
+        NodeState::Ready => return None,
+        NodeState::Down => (Shape::CrossedSquare, Tone::Bad, "Down"),
+        NodeState::Disconnected => (Shape::Bars, Tone::Warn, "Stopped"),
+        NodeState::Unknown => (Shape::DashedRing, Tone::Warn, "Not connected"),
     };
     Some((Mark::new(shape, tone), text))
 }
 
 pub fn heading(data: &NodePageData, tasks: &[NodeTask<'_>], context: &PageContext) -> Part {
     let age = data.overview().map(|node| text::age(&node.since, context.now)).filter(|age| !age.is_empty());
-    let (mark, state, details) = match deviation(&data.node.status.state) {
+    let (mark, state, details) = match deviation(data.node.status.state) {
         Some((mark, state)) => {
             let message = Some(text::capitalized(&data.node.status.message));
             let state = age.map_or(state.into(), |age| format!("{state} for {age}"));
@@ -50,9 +51,9 @@ pub fn heading(data: &NodePageData, tasks: &[NodeTask<'_>], context: &PageContex
 
 /// Describes whether a node in the state `ready` receives new tasks.
 fn availability(data: &NodePageData, tasks: usize) -> (Mark, &'static str) {
-    let (shape, tone, text) = match &*data.node.spec.availability {
-        "active" => (Shape::Check, Tone::Ok, "Ready"),
-        "pause" => (Shape::Bars, Tone::Plain, "Paused"),
+    let (shape, tone, text) = match data.node.spec.availability() {
+        Some(NodeAvailability::Active) => (Shape::Check, Tone::Ok, "Ready"),
+        Some(NodeAvailability::Pause) => (Shape::Bars, Tone::Plain, "Paused"),
         _ if tasks > 0 => (Shape::Bars, Tone::Busy, "Draining"),
         _ => (Shape::Bars, Tone::Plain, "Drained"),
     };
@@ -75,10 +76,12 @@ pub fn facts(data: &NodePageData, context: &PageContext) -> Part {
 fn role(node: &Node) -> String {
     match &node.manager_status {
         Some(manager) if manager.leader => "manager, leader".into(),
-        Some(manager) if manager.reachability == "unreachable" => "manager, unreachable".into(),
-        Some(_) if node.spec.role == "worker" => "manager, becomes a worker".into(),
+        Some(manager) if manager.reachability == ManagerReachability::Unreachable => {
+            "manager, unreachable".into()
+        }
+        Some(_) if node.spec.role() == Some(NodeRole::Worker) => "manager, becomes a worker".into(),
         Some(_) => "manager".into(),
-        None if node.spec.role == "manager" => "worker, becomes a manager".into(),
+        None if node.spec.role() == Some(NodeRole::Manager) => "worker, becomes a manager".into(),
         None => node.spec.role.clone(),
     }
 }

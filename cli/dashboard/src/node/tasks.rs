@@ -26,12 +26,12 @@ pub struct NodeTask<'a> {
 }
 
 impl<'a> NodeTask<'a> {
-    /// Returns `None` if the name or the state of the task from the API is invalid.
+    /// Returns `None` if the name of the task from the API is invalid.
     pub fn new(task: &'a Task) -> Option<Self> {
         // The name of a task has the format `SERVICE.SLOT.ID`, or `SERVICE.NODE.ID` for a global service.
         let service = task.name.rsplitn(3, '.').nth(2)?;
         let name = task::name(service, (task.slot != 0).then_some(task.slot));
-        Some(Self { task, service, name, state: task.status.state.parse().ok()? })
+        Some(Self { task, service, name, state: task.status.state })
     }
 
     /// Returns the name without the stack, such as `web.1` for `shop_web.1`. The cluster overview uses the same short
@@ -114,7 +114,7 @@ fn row<'a>(
         data.load.tasks.iter().find(|load| load.id == shown.task.id).and_then(|load| load.load.as_ref());
     let image = spec.container_spec.as_ref().map_or("", |container| &container.image);
     let reserved = Reserved::of(spec).memory_bytes;
-    let (mark, state) = task::state(&shown.task.status.state);
+    let (mark, state) = task::state(shown.task.status.state);
     let (effect, effect_text) = effect.describe();
     // Time since which the task has been in its state. Prefer the time in the overview, which comes from a manager,
     // because the clock of the node can be wrong.

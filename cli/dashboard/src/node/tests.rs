@@ -5,7 +5,7 @@ use model::engine_api::load::{Load, LoadPoint, TaskLoad};
 use model::engine_api::node::{ManagerStatus, Node};
 use model::engine_api::overview::{ClusterOverview, NodeOverview, TaskOverview};
 use model::engine_api::task::{Placement, Reservations, Resources, Task, TaskSpec, TaskStatus};
-use model::object::AccessRole;
+use model::object::{AccessRole, NodeAvailability, NodeRole, NodeState, TaskState};
 use model::time::Timestamp;
 
 use super::drain::{self, DrainEffect};
@@ -24,17 +24,17 @@ fn node(number: u64, hostname: &str, role: &str) -> Node {
     node.spec.role = role.into();
     node.spec.availability = "active".into();
     node.description.hostname = hostname.into();
-    node.status.state = "ready".into();
+    node.status.state = NodeState::Ready;
     node
 }
 
-fn overview(number: u64, hostname: &str, role: &str, free_gib: u64) -> NodeOverview {
+fn overview(number: u64, hostname: &str, role: NodeRole, free_gib: u64) -> NodeOverview {
     NodeOverview {
         id: id(number),
         hostname: hostname.into(),
-        role: role.into(),
-        state: "ready".into(),
-        availability: "active".into(),
+        role,
+        state: NodeState::Ready,
+        availability: NodeAvailability::Active,
         since: ago(112 * 86_400),
         cpus: 8.0,
         memory_bytes: 16 * GIB,
@@ -66,7 +66,7 @@ fn task(service: &str, slot: u64, memory_bytes: u64) -> Task {
         labels: [("com.docker.stack.namespace".into(), "shop".into())].into(),
         slot,
         spec: spec.into(),
-        status: TaskStatus { state: "running".into(), timestamp: ago(400_000), ..TaskStatus::default() },
+        status: TaskStatus { state: TaskState::Running, timestamp: ago(400_000), ..TaskStatus::default() },
         ..Task::default()
     }
 }
@@ -92,11 +92,11 @@ fn with_volume(task: Task, name: &str) -> Task {
 /// Returns a cluster with three managers and two workers.
 fn data(tasks: Vec<Task>) -> NodePageData {
     let overviews = [
-        overview(1, "manager1", "manager", 1),
-        overview(2, "manager2", "manager", 1),
-        overview(3, "manager3", "manager", 1),
-        overview(4, "worker1", "worker", 4),
-        overview(5, "worker2", "worker", 2),
+        overview(1, "manager1", NodeRole::Manager, 1),
+        overview(2, "manager2", NodeRole::Manager, 1),
+        overview(3, "manager3", NodeRole::Manager, 1),
+        overview(4, "worker1", NodeRole::Worker, 4),
+        overview(5, "worker2", NodeRole::Worker, 2),
     ];
     let mut shown = node(5, "worker2", "worker");
     shown.status.addr = "10.0.0.22".into();
@@ -173,7 +173,7 @@ fn drain_respects_the_tasks_of_other_nodes() {
     data.overview.nodes[3].tasks = vec![web];
     let full = DrainEffect::Waits { reason: "the other nodes already run 1 task".into() };
     assert_eq!(drain::estimate(&data, &tasks::running(&data)), [full]);
-    data.overview.nodes.iter_mut().for_each(|node| node.availability = "drain".into());
+    data.overview.nodes.iter_mut().for_each(|node| node.availability = NodeAvailability::Drain);
     assert_eq!(drain::estimate(&data, &tasks::running(&data)), [DrainEffect::NoNode]);
 }
 
@@ -275,9 +275,9 @@ fn page_text(data: &NodePageData) -> String {
 
 fn down() -> NodePageData {
     let mut data = data(vec![task("web", 1, 0), task("api", 2, 0), task("exporter", 0, 0)]);
-    data.node.status.state = "down".into();
+    data.node.status.state = NodeState::Down;
     data.node.status.message = "heartbeat failure".into();
-    data.overview.nodes[4].state = "down".into();
+    data.overview.nodes[4].state = NodeState::Down;
     data.overview.nodes[4].since = ago(40);
     let moved = TaskOverview {
         name: "web.1".into(),

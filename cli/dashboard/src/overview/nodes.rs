@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use model::engine_api::overview::{ClusterOverview, NodeOverview, TaskOverview};
+use model::object::{NodeAvailability, NodeRole, TaskState};
 use model::time::Timestamp;
 
 use crate::component::{Mark, Shape, Tone};
@@ -78,7 +79,7 @@ pub fn part(data: &ClusterOverview, now: Timestamp) -> Part {
         .iter()
         .map(|node| Column {
             id: format!("node-{}", node.id),
-            mark: node::deviation(&node.state).map(|(mark, _)| mark),
+            mark: node::deviation(node.state).map(|(mark, _)| mark),
             name: Name::new(&node.hostname),
             link: Some(link::node(&node.id)),
             note: note(node).into(),
@@ -128,12 +129,12 @@ fn ambiguous_names(data: &ClusterOverview) -> BTreeSet<&str> {
 
 /// Returns the most important property of a node in one word, such as `drained` or `leader`. Can be empty.
 pub fn note(node: &NodeOverview) -> &'static str {
-    match &*node.availability {
-        "drain" if node.running_tasks > 0 => "draining",
-        "drain" => "drained",
-        "pause" => "paused",
+    match node.availability {
+        NodeAvailability::Drain if node.running_tasks > 0 => "draining",
+        NodeAvailability::Drain => "drained",
+        NodeAvailability::Pause => "paused",
         _ if node.leader => "leader",
-        _ if node.role == "manager" => "manager",
+        _ if node.role == NodeRole::Manager => "manager",
         _ => "",
     }
 }
@@ -142,7 +143,7 @@ fn head(node: &NodeOverview, now: Timestamp) -> ColumnHead {
     let age = text::age(&node.since, now);
     let moved = node.tasks.iter().filter(|task| !task.moved_to.is_empty()).count() as u64;
     let moved = if moved == 0 { String::new() } else { format!("{} moved", text::count(moved, "task")) };
-    if let Some((mark, text)) = node::deviation(&node.state) {
+    if let Some((mark, text)) = node::deviation(node.state) {
         return state(&format!("{text} for {age}"), mark.tone, &moved);
     }
     match (node.used_cpus, node.used_memory_bytes) {
@@ -165,13 +166,13 @@ fn state(text: &str, tone: Tone, details: &str) -> ColumnHead {
 
 fn task_link(task: &TaskOverview, versions: &BTreeMap<&str, String>, now: Timestamp) -> TaskLink {
     let is_moved = !task.moved_to.is_empty();
-    let is_waiting = matches!(&*task.state, "new" | "pending");
-    let has_failed = matches!(&*task.state, "failed" | "rejected");
+    let is_waiting = matches!(task.state, TaskState::New | TaskState::Pending);
+    let has_failed = matches!(task.state, TaskState::Failed | TaskState::Rejected);
     TaskLink {
         mark: if is_moved {
             Mark::new(Shape::Arrow, Tone::Plain).labelled("moved")
         } else {
-            task::mark(&task.state)
+            task::mark(task.state)
         },
         name: Name::new(&task.name),
         service: task.service.clone(),

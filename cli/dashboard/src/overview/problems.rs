@@ -7,6 +7,7 @@ use askama::Template;
 use model::engine_api::overview::ClusterOverview;
 use model::engine_api::problem::Problem;
 use model::limits::OVERVIEW_PROBLEMS_MAX;
+use model::object::NodeState;
 use model::time::Timestamp;
 
 use super::{is_new, rollouts};
@@ -113,7 +114,7 @@ pub fn part(data: &ClusterOverview, filter: &str, context: &PageContext) -> Part
 /// running tasks if it equals the total.
 fn summary(data: &ClusterOverview) -> String {
     let total = data.nodes.len() as u64;
-    let ready = data.nodes.iter().filter(|node| node.state == "ready").count() as u64;
+    let ready = data.nodes.iter().filter(|node| node.state == NodeState::Ready).count() as u64;
     let running = data.running_tasks;
     let desired = data.desired_tasks;
     let nodes = if ready < total {

@@ -16,7 +16,7 @@ pub fn rows(data: &ClusterOverview, now: Timestamp) -> Vec<IssueRow> {
 }
 
 fn row(service: &ServiceOverview, now: Timestamp) -> Option<IssueRow> {
-    let state = service.update_state.parse::<UpdateState>().ok().filter(|state| state.is_in_progress())?;
+    let state = service.update_state.filter(|state| state.is_in_progress())?;
     let versions = name::version_change(&service.previous_image, &service.image);
     let (mark, title) =
         verdict::state(ServiceState::Updating, Some(state), versions.as_ref().map(|(_, new)| &**new));

@@ -5,6 +5,8 @@ use model::engine_api::overview::{
     ClusterOverview, NodeOverview, ServiceOverview, StackOverview, TaskOverview,
 };
 use model::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity, ServiceState};
+use model::object::service::UpdateState;
+use model::object::{NodeAvailability, NodeRole, NodeState, TaskState};
 
 use crate::sample::{NOW, ago};
 
@@ -18,9 +20,9 @@ pub fn node(text: &str) -> NodeOverview {
     NodeOverview {
         id: format!("n-{hostname}"),
         hostname: hostname.into(),
-        role: if hostname.contains("manager") { "manager" } else { "worker" }.into(),
-        state: "ready".into(),
-        availability: "active".into(),
+        role: if hostname.contains("manager") { NodeRole::Manager } else { NodeRole::Worker },
+        state: NodeState::Ready,
+        availability: NodeAvailability::Active,
         since: ago(86_400),
         cpus: 8.0,
         memory_bytes: 64 << 30,
@@ -36,7 +38,7 @@ pub fn task(service: &str, name: &str) -> TaskOverview {
         id: format!("t-{name}"),
         name: name.into(),
         service: service.into(),
-        state: "running".into(),
+        state: TaskState::Running,
         since: ago(3_600),
         ..TaskOverview::default()
     }
@@ -143,9 +145,10 @@ pub fn cluster() -> ClusterOverview {
             node.running_tasks = node.tasks.len() as u64;
         }
     }
-    (nodes[6].state, nodes[6].since) = ("down".into(), ago(40));
+    nodes[6].state = NodeState::Down;
+    nodes[6].since = ago(40);
     let web = ServiceOverview {
-        update_state: "updating".into(),
+        update_state: Some(UpdateState::Updating),
         update_started_at: ago(125),
         updated_tasks: 3,
         previous_image: "web:1.4".into(),
@@ -220,7 +223,7 @@ pub fn cluster() -> ClusterOverview {
         desired_tasks: 33,
         stacks: vec![stack("monitoring", 8, 10 * 86_400), stack("shop", 31, 200)],
         unassigned: vec![TaskOverview {
-            state: "pending".into(),
+            state: TaskState::Pending,
             since: ago(720),
             ..task("shop_worker", "worker.4")
         }],

@@ -129,8 +129,7 @@ fn scale_max(values: &[f64]) -> f64 {
 
 fn row<'a>(service: &'a ServiceOverview, problems: &[Problem], now: Timestamp) -> Row<'a> {
     let load = service.load.as_ref();
-    let state = service.update_state.parse::<UpdateState>();
-    let is_updating = state.is_ok_and(UpdateState::is_unfinished);
+    let is_updating = service.update_state.is_some_and(UpdateState::is_unfinished);
     // `abs` converts -0, which is the sum of an empty list, to 0.
     let failures = service.failures.iter().sum::<f64>().abs() * LOAD_POINT_TIME.as_secs_f64();
     let has_connections = service.connections.iter().any(|value| *value > 0.0);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use model::engine_api::event::{Actor, Event};
 use model::engine_api::overview::{ClusterOverview, NodeOverview, TaskOverview};
+use model::object::{NodeAvailability, NodeRole, NodeState, TaskState};
 
 use super::sample::{cluster, node, task};
 use super::{nodes, page};
@@ -71,12 +72,12 @@ fn change_updates_only_its_elements() {
     #[rustfmt::skip]
     let cases: [(&str, Change, &[&str]); 7] = [
         ("nothing",      |_| {},                                                       &[]),
-        ("load",         |data| data.nodes[0].used_cpus = Some(7.0),                   &["node-n-manager1"]),
-        ("node paused",  |data| data.nodes[3].availability = "pause".into(),           &["node-n-worker1"]),
-        ("task failed",  |data| data.nodes[4].tasks[0].state = "failed".into(),        &["node-n-worker2"]),
-        ("service",      |data| data.services[4].running_tasks = 5,                    &["service-s-api"]),
-        ("rollout",      |data| data.services[7].updated_tasks = 4,                    &["rollout-s-web", "service-s-web"]),
-        ("new revision", |data| data.stacks[1].revision = 32,                          &["stack-1"]),
+        ("load",         |data| data.nodes[0].used_cpus = Some(7.0),                       &["node-n-manager1"]),
+        ("node paused",  |data| data.nodes[3].availability = NodeAvailability::Pause,      &["node-n-worker1"]),
+        ("task failed",  |data| data.nodes[4].tasks[0].state = TaskState::Failed,          &["node-n-worker2"]),
+        ("service",      |data| data.services[4].running_tasks = 5,                        &["service-s-api"]),
+        ("rollout",      |data| data.services[7].updated_tasks = 4,                        &["rollout-s-web", "service-s-web"]),
+        ("new revision", |data| data.stacks[1].revision = 32,                              &["stack-1"]),
     ];
     for (name, change, expected) in cases {
         let mut data = cluster();
@@ -92,15 +93,15 @@ fn nodes_show_their_most_important_property() {
     #[rustfmt::skip]
     let cases: [(Change, &str); 10] = [
         (|_| {},                                                                         "n1 CPU 50 % Mem 25 %"),
-        (|node| node.role = "manager".into(),                                            "n1 manager CPU"),
-        (|node| (node.role, node.leader) = ("manager".into(), true),                     "n1 leader CPU"),
-        (|node| (node.leader, node.availability) = (true, "pause".into()),               "n1 paused CPU"),
-        (|node| (node.running_tasks, node.availability) = (1, "drain".into()),           "n1 draining CPU"),
-        (|node| node.availability = "drain".into(),                                      "n1 drained CPU"),
-        (|node| node.state = "down".into(),                                              "n1 Down for 3 s"),
-        (|node| node.state = "disconnected".into(),                                      "n1 Stopped for 3 s"),
-        (|node| node.state = "unknown".into(),                                           "n1 Not connected for 3 s"),
-        (|node| (node.used_cpus, node.used_memory_bytes) = (None, None),                 "n1 Ready for 3 s, no load yet"),
+        (|node| node.role = NodeRole::Manager,                                                    "n1 manager CPU"),
+        (|node| { node.role = NodeRole::Manager; node.leader = true },                            "n1 leader CPU"),
+        (|node| { node.leader = true; node.availability = NodeAvailability::Pause },              "n1 paused CPU"),
+        (|node| { node.running_tasks = 1; node.availability = NodeAvailability::Drain },          "n1 draining CPU"),
+        (|node| node.availability = NodeAvailability::Drain,                                      "n1 drained CPU"),
+        (|node| node.state = NodeState::Down,                                                     "n1 Down for 3 s"),
+        (|node| node.state = NodeState::Disconnected,                                             "n1 Stopped for 3 s"),
+        (|node| node.state = NodeState::Unknown,                                                  "n1 Not connected for 3 s"),
+        (|node| { node.used_cpus = None; node.used_memory_bytes = None },                         "n1 Ready for 3 s, no load yet"),
     ];
     for (change, expected) in cases {
         let mut node = NodeOverview { since: ago(3), ..node("n1 50 25") };
@@ -115,21 +116,16 @@ fn nodes_show_their_most_important_property() {
 fn tasks_show_why_they_do_not_run() {
     #[rustfmt::skip]
     let cases = [ // state, error, updated, text
-        ("running",  "",                                                     false, "web.1"),
-        ("starting", "",                                                     true,  "web.1 new"),
-        ("pending",  "no suitable node",                                     false, "web.1 2 min"),
-        ("failed",   "task: non-zero exit (78)",                             false, "web.1 exit 78"),
-        ("failed",   "task: non-zero exit (1): dockerexec: unhealthy container", false, "web.1 exit 1"),
-        ("rejected", "No such image: web:9",                                 false, "web.1"),
+        (TaskState::Running,  "",                                                     false, "web.1"),
+        (TaskState::Starting, "",                                                     true,  "web.1 new"),
+        (TaskState::Pending,  "no suitable node",                                     false, "web.1 2 min"),
+        (TaskState::Failed,   "task: non-zero exit (78)",                             false, "web.1 exit 78"),
+        (TaskState::Failed,   "task: non-zero exit (1): dockerexec: unhealthy container", false, "web.1 exit 1"),
+        (TaskState::Rejected, "No such image: web:9",                                 false, "web.1"),
     ];
     for (state, error, updated, expected) in cases {
-        let task = TaskOverview {
-            state: state.into(),
-            error: error.into(),
-            updated,
-            since: ago(130),
-            ..task("web", "web.1")
-        };
+        let task =
+            TaskOverview { state, error: error.into(), updated, since: ago(130), ..task("web", "web.1") };
         let node = NodeOverview { tasks: vec![task], ..node("n1 1 1") };
         let data = ClusterOverview { nodes: vec![node], ..ClusterOverview::default() };
         let html = nodes::part(&data, NOW).to_html();
@@ -169,7 +165,7 @@ fn large_clusters_have_tiles() {
         assert_eq!(html.matches("class=\"zone\"").count(), if tiles > 0 { 2 } else { 0 });
     }
     let mut next = data(300);
-    next.nodes[7].state = "down".into();
+    next.nodes[7].state = NodeState::Down;
     let updates = part::updates(&overview(&data(300)), &overview(&next));
     let ids: Vec<&str> = updates.iter().map(|update| &*update.id).collect();
     assert_eq!(ids, ["problems", "node-n-worker-007"], "the heading counts the nodes that are ready");
@@ -193,16 +189,23 @@ fn names_can_contain_anything() {
     for count in [1, 20] {
         let mut data = cluster();
         for node in &mut data.nodes {
-            (node.hostname, node.zone) = (NAME.into(), NAME.into());
+            node.hostname = NAME.into();
+            node.zone = NAME.into();
             for task in &mut node.tasks {
-                (task.name, task.service, task.error) = (NAME.into(), NAME.into(), NAME.into());
+                task.name = NAME.into();
+                task.service = NAME.into();
+                task.error = NAME.into();
             }
         }
         for service in &mut data.services {
-            (service.name, service.image, service.stack) = (NAME.into(), NAME.into(), NAME.into());
+            service.name = NAME.into();
+            service.image = NAME.into();
+            service.stack = NAME.into();
         }
         for problem in &mut data.problems {
-            (problem.object.name, problem.summary, problem.effect) = (NAME.into(), NAME.into(), NAME.into());
+            problem.object.name = NAME.into();
+            problem.summary = NAME.into();
+            problem.effect = NAME.into();
             problem.command.line = NAME.into();
         }
         data.nodes.extend((1..count).map(|index| node(&format!("more{index}"))));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 use model::engine_api::overview::{ClusterOverview, NodeOverview};
 use model::engine_api::problem::{Problem, ProblemSeverity};
+use model::object::{NodeAvailability, NodeRole, NodeState};
 
 use super::nodes::note;
 use crate::component::{Mark, Shape, Tone};
@@ -68,10 +69,10 @@ pub fn part(data: &ClusterOverview) -> Part {
     }
     let mut zones: BTreeMap<String, Vec<Part>> = BTreeMap::new();
     for node in &data.nodes {
-        let zone = match (&*node.zone, &*node.role) {
+        let zone = match (&*node.zone, node.role) {
             ("", _) if has_zones => "no zone".into(),
-            ("", "manager") => "managers".into(),
-            ("", _) => "workers".into(),
+            ("", NodeRole::Manager) => "managers".into(),
+            ("", NodeRole::Worker) => "workers".into(),
             (zone, _) => format!("zone {zone}"),
         };
         let tile = tile(node, problems.get(&*node.id).copied(), has_dots);
@@ -89,7 +90,7 @@ pub fn part(data: &ClusterOverview) -> Part {
 fn tile(node: &NodeOverview, problem: Option<&Problem>, has_dots: bool) -> Tile {
     let memory = percent(node.used_memory_bytes.unwrap_or_default() as f64, node.memory_bytes as f64);
     let cpu = percent(node.used_cpus.unwrap_or_default(), node.cpus);
-    let is_down = node.state == "down";
+    let is_down = node.state == NodeState::Down;
     let tasks = text::count(node.running_tasks, "task");
     let mut description = match (problem, is_down) {
         (Some(problem), _) => format!("{}: {}", node.hostname, problem.summary),
@@ -121,11 +122,11 @@ fn mark(node: &NodeOverview, problem: Option<&Problem>, memory: u64) -> Option<M
     let is_failure = problem.is_some_and(|problem| problem.severity == ProblemSeverity::Error);
     if is_failure {
         Some(Mark::new(Shape::CrossedSquare, Tone::Bad))
-    } else if let Some((mark, text)) = node::deviation(&node.state) {
+    } else if let Some((mark, text)) = node::deviation(node.state) {
         Some(mark.labelled(text))
     } else if problem.is_some() || memory >= MEMORY_PERCENT_MAX {
         Some(Mark::new(Shape::Triangle, Tone::Warn))
-    } else if node.availability != "active" {
+    } else if node.availability != NodeAvailability::Active {
         Some(Mark::new(Shape::Bars, Tone::Warn))
     } else {
         None
@@ -152,7 +153,7 @@ fn label(node: &NodeOverview) -> String {
     let is_short = last.chars().count() <= LABEL_CHARS_MAX || digits.is_empty();
     let label: String = if is_short { last } else { digits }.chars().take(LABEL_CHARS_MAX).collect();
     let is_number = !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_digit());
-    if node.role == "manager" && is_number { format!("m{label}") } else { label }
+    if node.role == NodeRole::Manager && is_number { format!("m{label}") } else { label }
 }
 
 /// Returns an SVG path with one dot per task. The dots are narrower if there are many. More than `DOTS_MAX` tasks are a
@@ -174,19 +175,18 @@ mod tests {
     fn label_is_the_part_that_differs() {
         #[rustfmt::skip]
         let cases = [
-            ("eu-b-worker-07", "worker",  "07"),
-            ("eu-a-manager-1", "manager", "m1"),
-            ("worker12",       "worker",  "12"),
-            ("manager3",       "manager", "m3"),
-            ("node-3f9a",      "worker",  "3f9a"),
-            ("i-0ab12cd3e",    "worker",  "0ab12"),
-            ("database",       "manager", "datab"),
-            ("höst-ünïcødé",   "worker",  "ünïcø"),
-            ("",               "worker",  ""),
+            ("eu-b-worker-07", NodeRole::Worker,  "07"),
+            ("eu-a-manager-1", NodeRole::Manager, "m1"),
+            ("worker12",       NodeRole::Worker,  "12"),
+            ("manager3",       NodeRole::Manager, "m3"),
+            ("node-3f9a",      NodeRole::Worker,  "3f9a"),
+            ("i-0ab12cd3e",    NodeRole::Worker,  "0ab12"),
+            ("database",       NodeRole::Manager, "datab"),
+            ("höst-ünïcødé",   NodeRole::Worker,  "ünïcø"),
+            ("",               NodeRole::Worker,  ""),
         ];
         for (hostname, role, expected) in cases {
-            let node =
-                NodeOverview { hostname: hostname.into(), role: role.into(), ..NodeOverview::default() };
+            let node = NodeOverview { hostname: hostname.into(), role, ..NodeOverview::default() };
             assert_eq!(label(&node), expected, "{hostname}");
         }
     }

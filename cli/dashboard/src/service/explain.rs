@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
+use model::object::TaskState;
 use model::object::service::UpdateState;
 use model::time::Timestamp;
 
@@ -93,7 +94,7 @@ pub fn next_tasks(data: &ServiceData, kind: &str) -> String {
 fn waiting(data: &ServiceData) -> Vec<Sentence> {
     let mut groups: BTreeMap<(bool, &str), u64> = BTreeMap::new();
     for task in &data.explanation.waiting {
-        *groups.entry((task.state != "pending", &task.reason)).or_default() += 1;
+        *groups.entry((task.state != TaskState::Pending, &task.reason)).or_default() += 1;
     }
     let omitted = data.explanation.waiting_tasks.saturating_sub(data.explanation.waiting.len() as u64);
     let groups = groups.into_iter().map(|((is_starting, reason), tasks)| {

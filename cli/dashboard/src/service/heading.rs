@@ -224,6 +224,7 @@ fn pace(data: &ServiceData) -> String {
 #[cfg(test)]
 mod tests {
     use model::engine_api::service::{Mode, Nothing};
+    use model::object::service::UpdateState;
 
     use super::super::sample;
     use super::*;
@@ -284,7 +285,8 @@ mod tests {
         ];
         assert_eq!(lines(&sample::updating()), web);
         let mut paused = sample::updating();
-        paused.explanation.update_status.as_mut().expect("the sample has a status").state = "paused".into();
+        paused.explanation.update_status.as_mut().expect("the sample has a status").state =
+            Some(UpdateState::Paused);
         assert_eq!(lines(&paused)[0], "swarm rollout resume shop_web");
         assert_eq!(
             actions(&paused)[0].effect,

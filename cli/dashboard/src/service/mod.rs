@@ -131,7 +131,7 @@ impl ServiceData {
     }
 
     fn update_state(&self) -> Option<UpdateState> {
-        self.explanation.update_status.as_ref()?.state.parse().ok()
+        self.explanation.update_status.as_ref()?.state
     }
 
     /// Returns the rollback settings during a rollback, and the update settings otherwise.

@@ -3,6 +3,7 @@
 use askama::Template;
 use askama::filters::HtmlSafe;
 use model::engine_api::service::NodeVerdict;
+use model::object::{NodeAvailability, NodeState, TaskState};
 
 use super::ServiceData;
 use crate::component::{Mark, Shape, Tone};
@@ -112,17 +113,17 @@ impl ScarceResource {
 /// Returns `true` if the node is ready and active. Only a lack of resources or an unmet requirement can then prevent a
 /// task from running there.
 fn accepts_tasks(node: &NodeVerdict) -> bool {
-    node.state == "ready" && node.availability == "active"
+    node.state == NodeState::Ready && node.availability == NodeAvailability::Active
 }
 
 /// Returns the part of the page that explains why tasks are pending, or `None` if no task waits for a node.
 pub fn part(data: &ServiceData) -> Option<Part> {
     let explanation = &data.explanation;
-    let first = explanation.waiting.iter().find(|task| task.state == "pending")?;
+    let first = explanation.waiting.iter().find(|task| task.state == TaskState::Pending)?;
     if explanation.nodes.is_empty() {
         return None;
     }
-    let pending = explanation.waiting.iter().filter(|task| task.state == "pending").count();
+    let pending = explanation.waiting.iter().filter(|task| task.state == TaskState::Pending).count();
     let scarce = ScarceResource::of(data);
     let has_row = |node: &&NodeVerdict| {
         accepts_tasks(node)
@@ -191,7 +192,7 @@ fn groups(nodes: &[&NodeVerdict]) -> Vec<NodeGroup> {
             names: names.join(", ") + &if more > 0 { format!(" and {more} more") } else { String::new() },
             reason,
             verdict: if nodes[0].suitable { "Yes" } else { "No" },
-            mark: (nodes[0].state == "down").then(|| Mark::new(Shape::CrossedSquare, Tone::Bad)),
+            mark: (nodes[0].state == NodeState::Down).then(|| Mark::new(Shape::CrossedSquare, Tone::Bad)),
         }
     };
     groups.into_iter().map(group).take(ROWS_MAX).collect()
@@ -233,7 +234,7 @@ mod tests {
     fn nodes_with_the_same_reason_share_a_row() {
         let node = |number: u32| NodeVerdict {
             hostname: format!("n{number}"),
-            state: "ready".into(),
+            state: NodeState::Ready,
             reasons: vec!["missing runtime: container".into()],
             ..NodeVerdict::default()
         };

@@ -86,6 +86,7 @@ fn settings(data: &ServiceData, failed: u64) -> Vec<Fact> {
 #[cfg(test)]
 mod tests {
     use model::engine_api::service::UpdateConfig;
+    use model::object::service::UpdateState;
 
     use super::super::sample;
     use super::*;
@@ -119,7 +120,7 @@ mod tests {
     fn page_contains_the_error_of_a_paused_update_once() {
         let mut data = sample::updating();
         let status = data.explanation.update_status.as_mut().expect("the sample has a status");
-        status.state = "paused".into();
+        status.state = Some(UpdateState::Paused);
         status.message = "update paused due to failure of task t1: No such image: web:nope".into();
         let count =
             |data: &ServiceData| super::super::page(data, &context()).main().matches("No such").count();
@@ -143,16 +144,19 @@ mod tests {
 
     #[test]
     fn only_unfinished_updates_are_shown() {
-        let html = |state: &str| {
+        let html = |state: Option<UpdateState>| {
             let mut data = sample::updating();
-            data.explanation.update_status.as_mut().expect("the sample has a status").state = state.into();
+            data.explanation.update_status.as_mut().expect("the sample has a status").state = state;
             part(&data, &context()).map(|part| part.to_html())
         };
-        let updating = html("updating").expect("the update is in progress");
+        let updating = html(Some(UpdateState::Updating)).expect("the update is in progress");
         assert!(updating.contains("Update to 1.5") && updating.contains("<b>3 of 12</b>"), "{updating}");
         assert!(updating.contains(r#"width="25""#) && !updating.contains("held"), "{updating}");
-        let paused = html("paused").expect("the update is paused");
+        let paused = html(Some(UpdateState::Paused)).expect("the update is paused");
         assert!(paused.contains("held"), "{paused}");
-        assert_eq!((html("completed"), html("rollback_completed"), html("strange")), (None, None, None));
+        assert_eq!(
+            (html(Some(UpdateState::Completed)), html(Some(UpdateState::RollbackCompleted)), html(None)),
+            (None, None, None)
+        );
     }
 }

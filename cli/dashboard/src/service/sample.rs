@@ -8,7 +8,9 @@ use model::engine_api::service::{
     SlotTask, SpecDifference, SpecVersion, UpdateConfig, UpdateProgress, UpdateStatus, WaitingTask,
 };
 use model::engine_api::task::{NetworkAttachment, Placement, Reservations, Resources, TaskSpec};
+use model::object::service::UpdateState;
 use model::object::stack::STACK_LABEL;
+use model::object::{NodeAvailability, NodeState, TaskState};
 
 use super::ServiceData;
 use crate::sample::ago;
@@ -44,15 +46,19 @@ fn service(name: &str, version: &str, replicas: u64, cpus: i64, memory_bytes: u6
     Service { id: format!("{name}00000000000000000000"), spec, ..Service::default() }
 }
 
-fn task(service: &str, slot: u64, state: &str, seconds: u64) -> SlotTask {
+fn task(service: &str, slot: u64, state: TaskState, seconds: u64) -> SlotTask {
     let nodes = ["manager1", "manager2", "worker1", "worker2", "worker3"];
     SlotTask {
         id: format!("{service}{slot}"),
-        state: state.into(),
+        state,
         since: ago(seconds),
         spec_number: 13,
         slot: Some(slot),
-        hostname: if state == "pending" { String::new() } else { nodes[slot as usize % nodes.len()].into() },
+        hostname: if state == TaskState::Pending {
+            String::new()
+        } else {
+            nodes[slot as usize % nodes.len()].into()
+        },
         ..SlotTask::default()
     }
 }
@@ -72,7 +78,7 @@ fn load(cpus: f64, memory_bytes: u64, connections: f64) -> Load {
 }
 
 fn task_loads(tasks: &[SlotTask], load: &Load) -> Vec<TaskLoad> {
-    let running = tasks.iter().filter(|task| task.state == "running");
+    let running = tasks.iter().filter(|task| task.state == TaskState::Running);
     running
         .map(|task| TaskLoad { id: task.id.clone(), load: Some(load.clone()), ..TaskLoad::default() })
         .collect()
@@ -95,7 +101,8 @@ pub fn running() -> ServiceData {
     reservations.expect("the service has reservations").nano_cpus = 500_000_000;
     let secret = SecretReference { secret_name: "shop_tls-cert".into(), ..SecretReference::default() };
     template.container_spec.as_mut().expect("the service has containers").secrets = vec![secret];
-    let tasks: Vec<SlotTask> = (1..=12).map(|slot| task("web", slot, "running", 6 * 86_400)).collect();
+    let tasks: Vec<SlotTask> =
+        (1..=12).map(|slot| task("web", slot, TaskState::Running, 6 * 86_400)).collect();
     let points = (0..40).map(|index| LoadPoint {
         load: Load {
             failed_connections_per_second: if index == 30 { 0.33 } else { 0.0 },
@@ -143,7 +150,7 @@ pub fn running() -> ServiceData {
             name: "shop_web".into(),
             service_status: ServiceStatus { running_tasks: 12, desired_tasks: 12, completed_tasks: 0 },
             update_status: Some(UpdateStatus {
-                state: "completed".into(),
+                state: Some(UpdateState::Completed),
                 started_at: Some(ago(6 * 86_400 + 120)),
                 completed_at: Some(ago(6 * 86_400)),
                 message: "update completed".into(),
@@ -175,7 +182,7 @@ pub fn updating() -> ServiceData {
         data.service.spec.task_template.container_spec.as_mut().expect("the service has containers");
     container.image = "registry.example.com/shop/web:1.5".into();
     data.explanation.update_status = Some(UpdateStatus {
-        state: "updating".into(),
+        state: Some(UpdateState::Updating),
         started_at: Some(ago(202)),
         completed_at: None,
         message: "update in progress".into(),
@@ -189,7 +196,8 @@ pub fn updating() -> ServiceData {
         task.since = ago(130);
     }
     for version in &mut data.history {
-        (version.current, version.previous) = (false, version.number == 13);
+        version.current = false;
+        version.previous = version.number == 13;
     }
     let images = ["1.4", "1.5"].map(|version| vec![format!("registry.example.com/shop/web:{version}")]);
     let [removed, added] = images;
@@ -213,13 +221,13 @@ pub fn pending() -> ServiceData {
     let mut service = service("worker", "1.4", 4, 2, 8 * GIB);
     service.spec.task_template.placement =
         Some(Placement { constraints: vec!["node.labels.disk == ssd".into()], ..Placement::default() });
-    let mut tasks = vec![task("worker", 4, "pending", 725)];
+    let mut tasks = vec![task("worker", 4, TaskState::Pending, 725)];
     tasks[0].error = "no suitable node (insufficient resources on 3 nodes)".into();
-    tasks.extend((1..=3).map(|slot| task("worker", slot, "running", 31 * 86_400)));
-    let node = |hostname: &str, state: &str, free_memory_bytes, reason: &str| NodeVerdict {
+    tasks.extend((1..=3).map(|slot| task("worker", slot, TaskState::Running, 31 * 86_400)));
+    let node = |hostname: &str, state: NodeState, free_memory_bytes, reason: &str| NodeVerdict {
         hostname: hostname.into(),
-        state: state.into(),
-        availability: "active".into(),
+        state,
+        availability: NodeAvailability::Active,
         cpus: 8.0,
         free_cpus: 4.0,
         memory_bytes: 16 * GIB,
@@ -230,7 +238,7 @@ pub fn pending() -> ServiceData {
     let waiting = WaitingTask {
         id: tasks[0].id.clone(),
         slot: 4,
-        state: "pending".into(),
+        state: TaskState::Pending,
         reason: tasks[0].error.clone(),
     };
     ServiceData {
@@ -247,35 +255,35 @@ pub fn pending() -> ServiceData {
             nodes: vec![
                 node(
                     "worker3",
-                    "ready",
+                    NodeState::Ready,
                     6 * GIB,
                     "insufficient resources: memory: 8 GiB requested, 6 GiB free",
                 ),
                 node(
                     "worker1",
-                    "ready",
+                    NodeState::Ready,
                     5 * GIB,
                     "insufficient resources: memory: 8 GiB requested, 5 GiB free",
                 ),
                 node(
                     "worker2",
-                    "ready",
+                    NodeState::Ready,
                     4 * GIB,
                     "insufficient resources: memory: 8 GiB requested, 4 GiB free",
                 ),
                 node(
                     "manager1",
-                    "ready",
+                    NodeState::Ready,
                     12 * GIB,
                     "scheduling constraints not satisfied: node.labels.disk == ssd",
                 ),
                 node(
                     "manager2",
-                    "ready",
+                    NodeState::Ready,
                     12 * GIB,
                     "scheduling constraints not satisfied: node.labels.disk == ssd",
                 ),
-                node("worker4", "down", 16 * GIB, "not available for new tasks: node is down"),
+                node("worker4", NodeState::Down, 16 * GIB, "not available for new tasks: node is down"),
             ],
             verdict: verdict(ServiceState::Degraded, 725),
             slots: 4,
@@ -297,7 +305,7 @@ pub fn pending() -> ServiceData {
 /// Returns a service whose tasks fail, because its image does not exist.
 pub fn failing() -> ServiceData {
     let service = service("web", "nope", 2, 0, 0);
-    let mut tasks = [1, 2].map(|slot| task("web", slot, "rejected", 5));
+    let mut tasks = [1, 2].map(|slot| task("web", slot, TaskState::Rejected, 5));
     tasks.iter_mut().for_each(|task| task.error = "No such image: web:nope".into());
     let cause = Problem {
         kind: "image-unavailable".into(),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 use model::engine_api::load::{Load, TaskLoad};
 use model::engine_api::service::SlotTask;
-use model::object::AccessRole;
+use model::object::{AccessRole, TaskState};
 
 use super::ServiceData;
 use crate::component::{CommandLine, Mark, PastTime, Shape, Tone};
@@ -49,10 +49,12 @@ pub fn part(data: &ServiceData, context: &PageContext) -> Part {
     let status = &explanation.service_status;
     let is_complete = shown >= explanation.slots;
     let template = Tasks {
-        count: match is_complete {
-            true if data.kind().is_job() => format!("{} complete", status.completed_tasks),
-            true => format!("{} of {} running", status.running_tasks, status.desired_tasks),
-            false => format!("{shown} of {} shown", text::count(explanation.slots, "task")),
+        count: if !is_complete {
+            format!("{shown} of {} shown", text::count(explanation.slots, "task"))
+        } else if data.kind().is_job() {
+            format!("{} complete", status.completed_tasks)
+        } else {
+            format!("{} of {} running", status.running_tasks, status.desired_tasks)
         },
         command: (!is_complete).then(|| CommandLine::new("All", format!("swarm service ps {}", data.name()))),
         has_connections: has_connections(data),
@@ -77,7 +79,7 @@ pub fn part(data: &ServiceData, context: &PageContext) -> Part {
                 task.spec_number,
                 has_versions,
             ),
-            shell: (context.role == AccessRole::Admin && task.state == "running").then(|| {
+            shell: (context.role == AccessRole::Admin && task.state == TaskState::Running).then(|| {
                 // Link to the slot, because the task can be replaced before the user opens the shell. Tasks of global
                 // services have no slot, so link to the task ID instead.
                 if task.slot.is_none() {
@@ -124,10 +126,10 @@ fn load_columns(load: Option<&Load>, has_connections: bool) -> Vec<String> {
 
 fn state(task: &SlotTask) -> (Mark, String) {
     // A task with the state `running` and an error is on a node that is down.
-    if task.state == "running" && !task.error.is_empty() {
+    if task.state == TaskState::Running && !task.error.is_empty() {
         return (Mark::new(Shape::CrossedSquare, Tone::Bad), "Lost".into());
     }
-    task::state(&task.state)
+    task::state(task.state)
 }
 
 #[cfg(test)]
@@ -142,13 +144,12 @@ mod tests {
     fn state_has_a_shape() {
         #[rustfmt::skip]
         let cases = [ // state, error, shape, text
-            ("running",   "",                 Shape::Circle,        "Running"),
-            ("running",   "the node is down", Shape::CrossedSquare, "Lost"),
-            ("pending",   "no suitable node", Shape::DashedRing,    "Pending"),
-            ("preparing", "preparing",        Shape::HalfCircle,    "Preparing"),
-            ("failed",    "exit (1)",         Shape::CrossedSquare, "Failed"),
-            ("complete",  "",                 Shape::Check,         "Complete"),
-            ("strange",   "",                 Shape::Bars,          "Strange"),
+            (TaskState::Running,   "",                 Shape::Circle,        "Running"),
+            (TaskState::Running,   "the node is down", Shape::CrossedSquare, "Lost"),
+            (TaskState::Pending,   "no suitable node", Shape::DashedRing,    "Pending"),
+            (TaskState::Preparing, "preparing",        Shape::HalfCircle,    "Preparing"),
+            (TaskState::Failed,    "exit (1)",         Shape::CrossedSquare, "Failed"),
+            (TaskState::Complete,  "",                 Shape::Check,         "Complete"),
         ];
         for (state_text, error, shape, expected) in cases {
             let task = SlotTask { state: state_text.into(), error: error.into(), ..SlotTask::default() };

@@ -64,7 +64,7 @@ fn row(data: &StackPageData, service: &ServiceOverview) -> Part {
 /// Returns the mark and the text for the state of a service, followed by its most severe problem.
 fn state(service: &ServiceOverview, problems: &[Problem]) -> (Mark, String) {
     let version = name::version_change(&service.previous_image, &service.image).map(|(_, new)| new);
-    let (mark, state) = verdict::state(service.state, service.update_state.parse().ok(), version.as_deref());
+    let (mark, state) = verdict::state(service.state, service.update_state, version.as_deref());
     match problems.iter().find(|problem| problem.object.id == service.id) {
         Some(problem) => (Mark::of_severity(problem.severity), format!("{state}: {}", problem.summary)),
         None => (mark, state),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use model::engine_api::access::{AuditAnswer, AuditRecord};
+use model::engine_api::optional_word;
 use model::limits::{AUDIT_RECORDS_DEFAULT, AUDIT_RECORDS_MAX};
 use model::time::Clock;
 use serde_json::Value;
@@ -222,7 +223,7 @@ fn row(record: &AuditRecord, format: &ListFormat) -> anyhow::Result<Value> {
     let object = &record.object;
     let name = if who.name.is_empty() { &who.kind } else { &who.name };
     row["Who"] = name.as_str().into();
-    row["Role"] = who.role.as_str().into();
+    row["Role"] = optional_word::text(who.role).into();
     let named = if object.name.is_empty() { &object.id } else { &object.name };
     row["Object"] = named.as_str().into();
     row["Error"] = record.error.as_str().into();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use model::engine_api::node::Node;
 use model::engine_api::swarm::{Swarm, TlsInfo};
 use model::identity::token::{root_digest, to_hex};
+use model::object::NodeState;
 use model::object::sensitive::Sensitive;
 use serde_json::{Value, json};
 
@@ -200,10 +201,10 @@ impl CaRotationProgress {
             tls.cert_issuer_subject == wanted.cert_issuer_subject
                 && tls.cert_issuer_public_key == wanted.cert_issuer_public_key
         };
-        let living = || nodes.iter().filter(|node| node.status.state != "down");
+        let living = || nodes.iter().filter(|node| node.status.state != NodeState::Down);
         let of_living =
             |has: &dyn Fn(&TlsInfo) -> bool| living().filter(|node| has(&node.description.tls_info)).count();
-        let down = nodes.iter().filter(|node| node.status.state == "down");
+        let down = nodes.iter().filter(|node| node.status.state == NodeState::Down);
         Self {
             nodes_up: living().count(),
             with_new_certificate: of_living(&issued),

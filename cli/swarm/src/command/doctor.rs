@@ -1,7 +1,7 @@
 //! `swarm doctor`: lists the problems of the cluster, each with the command that helps.
 
 use model::engine_api::problem::{Problem, ProblemSeverity};
-use model::engine_api::system::{GossipMember, RemoteManager, SwarmInfo};
+use model::engine_api::system::{GossipMember, LocalNodeState, RemoteManager, SwarmInfo};
 use model::engine_api::upgrade::UpgradeStatus;
 use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
@@ -92,17 +92,17 @@ async fn explain(error: ClientError, client: &ApiClient) -> anyhow::Error {
     }
     let info: Value = client.get("/info").await.unwrap_or_default();
     let swarm: SwarmInfo = serde_json::from_value(info["Swarm"].clone()).unwrap_or_default();
-    let text = match swarm.local_node_state.as_str() {
-        "inactive" => {
+    let text = match swarm.local_node_state {
+        Some(LocalNodeState::Inactive) => {
             "This node is not in a cluster. Create one with `swarm init`, or join one with `swarm join`."
                 .into()
         }
-        "locked" => "This manager is locked. Unlock it with `swarm unlock`.".into(),
-        "error" => format!(
+        Some(LocalNodeState::Locked) => "This manager is locked. Unlock it with `swarm unlock`.".into(),
+        Some(LocalNodeState::Error) => format!(
             "This node cannot take part in the cluster: {}. `swarm info` shows its state.",
             swarm.error
         ),
-        "active" if !swarm.control_available => {
+        Some(LocalNodeState::Active) if !swarm.control_available => {
             let members: Vec<GossipMember> = client.get("/swarm/x/gossip").await.unwrap_or_default();
             explain_worker(&swarm.remote_managers, &members)
         }
@@ -116,7 +116,7 @@ async fn explain(error: ClientError, client: &ApiClient) -> anyhow::Error {
 fn explain_worker(managers: &[RemoteManager], members: &[GossipMember]) -> String {
     let is_down = |manager: &&RemoteManager| {
         let member = members.iter().find(|member| member.node_id == manager.node_id);
-        member.is_some_and(|member| ["down", "left"].contains(&&*member.state))
+        member.is_some_and(|member| !member.state.is_active())
     };
     let (down, reachable): (Vec<_>, Vec<_>) = managers.iter().partition(is_down);
     let addresses = |managers: Vec<&RemoteManager>| {

@@ -3,8 +3,9 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use model::engine_api::optional_word;
 use model::engine_api::swarm::Swarm;
-use model::engine_api::system::SwarmInfo;
+use model::engine_api::system::{LocalNodeState, SwarmInfo};
 use serde_json::{Value, json};
 
 use super::cluster_flags::member_or_null;
@@ -64,8 +65,8 @@ fn add_defaults(info: &mut Value) -> Result<(), serde_json::Error> {
 
 /// Writes the state of the node and the cluster in the format of `docker info`.
 fn write_swarm(out: &mut String, swarm: &SwarmInfo) -> std::fmt::Result {
-    writeln!(out, "Swarm: {}", swarm.local_node_state)?;
-    if matches!(swarm.local_node_state.as_str(), "inactive" | "locked") {
+    writeln!(out, "Swarm: {}", optional_word::text(swarm.local_node_state))?;
+    if matches!(swarm.local_node_state, Some(LocalNodeState::Inactive | LocalNodeState::Locked)) {
         return Ok(());
     }
     writeln!(out, " NodeID: {}", swarm.node_id)?;
@@ -73,7 +74,9 @@ fn write_swarm(out: &mut String, swarm: &SwarmInfo) -> std::fmt::Result {
         writeln!(out, " Error: {}", swarm.error)?;
     }
     writeln!(out, " Is Manager: {}", swarm.control_available)?;
-    let healthy = swarm.control_available && swarm.error.is_empty() && swarm.local_node_state != "error";
+    let healthy = swarm.control_available
+        && swarm.error.is_empty()
+        && swarm.local_node_state != Some(LocalNodeState::Error);
     if let Some(cluster) = swarm.cluster.as_ref().filter(|_| healthy) {
         write_cluster(out, swarm, cluster)?;
     }

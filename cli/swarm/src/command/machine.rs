@@ -12,6 +12,7 @@ use anyhow::{Context, bail, ensure};
 use install::checks::MachineReport;
 use install::lock::InstallationLock;
 use install::{facts, firewall, layout, packages, ports};
+use model::engine_api::system::LocalNodeState;
 use serde_json::Value;
 use system::paths::DaemonSocket;
 
@@ -128,10 +129,11 @@ async fn settled_info() -> anyhow::Result<Value> {
             }
             info => info?,
         };
-        match text(&info, &["Swarm", "LocalNodeState"]) {
-            "active" | "inactive" => return Ok(info),
-            "pending" => polling.pause(std::time::Duration::MAX, "the node").await?,
-            state => {
+        let state = text(&info, &["Swarm", "LocalNodeState"]);
+        match state.parse() {
+            Ok(LocalNodeState::Active | LocalNodeState::Inactive) => return Ok(info),
+            Ok(LocalNodeState::Pending) => polling.pause(std::time::Duration::MAX, "the node").await?,
+            Ok(LocalNodeState::Error | LocalNodeState::Locked) | Err(_) => {
                 bail!("the machine belongs to a cluster, and its state is {state}. Run `swarm info` on it")
             }
         }

@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use model::engine_api::service::Service;
 use model::engine_api::task::Task;
 use model::error_chain::Report;
+use model::object::TaskState;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -137,7 +138,7 @@ async fn find(client: &ApiClient, reference: &str) -> anyhow::Result<String> {
 }
 
 fn is_ready(task: &Task) -> bool {
-    task.status.state == "running" && task.status.ready
+    task.status.state == TaskState::Running && task.status.ready
 }
 
 fn not_ready(reference: &str, service: &str) -> CommandFailure {

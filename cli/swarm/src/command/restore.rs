@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use model::engine_api::system::LocalNodeState;
 use serde_json::Value;
 
 use super::backup::{BackupKeyFlags, read_header};
@@ -43,7 +44,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     // In this case, only the daemon's check applies.
     let state = text(&info, &["Swarm", "LocalNodeState"]);
     anyhow::ensure!(
-        matches!(state, "inactive" | "pending"),
+        matches!(state.parse(), Ok(LocalNodeState::Inactive | LocalNodeState::Pending)),
         "This node is already part of a swarm. Use \"swarm leave\" to leave this swarm and restore the backup then."
     );
     let path = format!(

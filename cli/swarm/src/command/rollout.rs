@@ -1,6 +1,7 @@
 //! `swarm rollout`: shows and controls the update of a service.
 
 use clap::Subcommand;
+use model::engine_api::optional_word;
 use model::engine_api::service::{Explanation, Service};
 use model::object::service::UpdateState;
 use model::time::{Clock, Timestamp};
@@ -119,7 +120,7 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
 
 async fn abort(client: &ApiClient, args: &AbortArgs) -> anyhow::Result<()> {
     let Explanation { name, update_status, .. } = explain::request(client, &args.service, Some(0)).await?;
-    let state = update_status.and_then(|update| update.state.parse::<UpdateState>().ok());
+    let state = update_status.and_then(|update| update.state);
     if !matches!(state, Some(UpdateState::Updating | UpdateState::Paused)) {
         let text = format!(
             "service {name} has no update in progress. Revert a completed update with `swarm service rollback {name}`"
@@ -132,7 +133,7 @@ async fn abort(client: &ApiClient, args: &AbortArgs) -> anyhow::Result<()> {
 fn status(seen: &Explanation, now: Timestamp) -> String {
     let name = &seen.name;
     let Some(update) = &seen.update_status else { return format!("{name}: no update\n") };
-    let mut lines = vec![format!("{name}: {}", update.state), update.message.clone()];
+    let mut lines = vec![format!("{name}: {}", optional_word::text(update.state)), update.message.clone()];
     if let Some(rollout) = &seen.rollout {
         if rollout.message != update.message {
             lines.push(rollout.message.clone());

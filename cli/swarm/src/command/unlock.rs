@@ -1,7 +1,7 @@
 //! `swarm unlock`: unlocks this manager after a restart.
 
 use model::engine_api::swarm::UnlockKey;
-use model::engine_api::system::SwarmInfo;
+use model::engine_api::system::{LocalNodeState, SwarmInfo};
 use serde_json::Value;
 
 use super::cluster_flags::member_or_null;
@@ -23,11 +23,11 @@ pub async fn run(_: Args, client: &ApiClient) -> anyhow::Result<()> {
     let info: Value = client.get("/info").await?;
     let swarm: SwarmInfo =
         serde_json::from_value(member_or_null(&info, &["Swarm"]).clone()).unwrap_or_default();
-    match swarm.local_node_state.as_str() {
-        "inactive" => anyhow::bail!("error: this node is not part of a swarm"),
+    match swarm.local_node_state {
+        Some(LocalNodeState::Inactive) => anyhow::bail!("error: this node is not part of a swarm"),
         // A daemon that has just started reports `pending` until it has read its state from disk. The request waits for
         // this.
-        "locked" | "pending" => {}
+        Some(LocalNodeState::Locked) | Some(LocalNodeState::Pending) => {}
         _ => anyhow::bail!("error: swarm is not locked"),
     }
     let key = prompt::read_secret("Enter unlock key: ")?;

@@ -215,8 +215,7 @@ impl TaskNames<'_> {
             let node: Node = client.get(&format!("/nodes/{}", escape(&task.node_id))).await?;
             name = format!("{name}@{}", node.description.hostname);
         }
-        let state =
-            service.update_status.as_ref().and_then(|status| status.state.parse::<UpdateState>().ok());
+        let state = service.update_status.as_ref().and_then(|status| status.state);
         let is_new = task.spec_number == service.spec_number && state.is_some_and(UpdateState::is_unfinished);
         let image = task.spec.container_spec.as_ref().map_or("", |container| &container.image);
         let new_version = if is_new { name::version(image, task.spec_number) } else { String::new() };

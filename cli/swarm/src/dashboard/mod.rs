@@ -96,7 +96,7 @@ impl Dashboard {
 /// Returns the role of this user in the cluster. Fails if the daemon is not part of a cluster or gives no access to it.
 pub async fn request_role(client: &ApiClient) -> Result<AccessRole, ClientError> {
     let caller: AuditWho = client.get("/swarm/x/caller").await?;
-    Ok(caller.role.parse().unwrap_or(AccessRole::Viewer))
+    Ok(caller.role.unwrap_or(AccessRole::Viewer))
 }
 
 /// Returns 128 random bits as text.

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::try_join_all;
-use model::engine_api::node::Node;
+use model::engine_api::node::{ManagerReachability, Node};
 use model::engine_api::swarm::{InitRequest, JoinRequest, JoinTokens, Swarm};
-use model::engine_api::system::{Info, SwarmInfo};
+use model::engine_api::system::{Info, LocalNodeState, SwarmInfo};
 use model::limits::{DAEMON_LOG_TAIL_BYTES, DAEMON_START_POLL, LAB_NODES_MAX, LAB_START_TIME_MAX};
+use model::object::NodeState;
 use model::time::Clock;
 use serde::Deserialize;
 use system::clock::SystemClock;
@@ -227,7 +228,7 @@ pub async fn wait_until_started(node: &LabNode) {
 
 async fn is_starting(client: &ApiClient) -> bool {
     let info = client.get::<Info>("/info").await;
-    if info.is_ok_and(|info| info.swarm.local_node_state == "pending") {
+    if info.is_ok_and(|info| info.swarm.local_node_state == Some(LocalNodeState::Pending)) {
         return true;
     }
     let nodes = client.get_bytes("/nodes?consistency=local").await;
@@ -289,8 +290,11 @@ async fn wait_until_ready(record: &LabRecord) -> anyhow::Result<()> {
 }
 
 fn is_ready(expected: &LabNode, found: &Node) -> bool {
-    let reachable = found.manager_status.as_ref().is_some_and(|manager| manager.reachability == "reachable");
-    found.status.state == "ready" && (reachable || !expected.manager)
+    let reachable = found
+        .manager_status
+        .as_ref()
+        .is_some_and(|manager| manager.reachability == ManagerReachability::Reachable);
+    found.status.state == NodeState::Ready && (reachable || !expected.manager)
 }
 
 /// Returns the last lines of a daemon's log, to be appended to an error message.

@@ -9,7 +9,7 @@ use model::object::TaskState;
 use model::time::Timestamp;
 
 use super::show::{ProgressLine, shorten_error};
-use super::{ROWS_MAX, is_wanted, state};
+use super::{ROWS_MAX, is_wanted};
 
 /// Progress of a slot whose task ran on the drained node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ impl DrainTracker {
         let Some(next) = tasks.iter().filter(|task| is_wanted(task)).max_by_key(|task| created(task)) else {
             return SlotMove::Done;
         };
-        if matches!(state(next), Some(TaskState::Running | TaskState::Complete)) {
+        if matches!(next.status.state, TaskState::Running | TaskState::Complete) {
             return SlotMove::Done;
         }
         // Use the error of an earlier replacement if there is one. If replacements keep failing, the newest task has
@@ -92,7 +92,7 @@ impl DrainTracker {
 }
 
 fn runs_on(task: &Task, node: &str) -> bool {
-    let is_live = state(task).is_some_and(|state| state >= TaskState::Assigned && !state.is_final());
+    let is_live = task.status.state >= TaskState::Assigned && !task.status.state.is_final();
     task.node_id == node && is_live
 }
 

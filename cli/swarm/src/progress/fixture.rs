@@ -3,6 +3,7 @@
 use model::engine_api::problem::{Problem, ServiceState, ServiceVerdict};
 use model::engine_api::service::{Explanation, ServiceStatus, SlotTask, UpdateStatus};
 use model::engine_api::task::Task;
+use model::object::TaskState;
 use model::time::Timestamp;
 use serde_json::json;
 
@@ -36,20 +37,20 @@ pub fn explanation(state: ServiceState, desired: u64, tasks: &[&str]) -> Explana
         SlotTask {
             slot: slot.parse().ok(),
             hostname: slot.into(),
-            state: state.into(),
+            state: state.parse().expect("a task state"),
             error: error.into(),
             cause: cause.into(),
             ..SlotTask::default()
         }
     };
     let tasks: Vec<SlotTask> = tasks.iter().map(slot_task).collect();
-    let count = |state: &str| tasks.iter().filter(|task| task.state == state).count() as u64;
+    let count = |state: TaskState| tasks.iter().filter(|task| task.state == state).count() as u64;
     Explanation {
         name: "web".into(),
         service_status: ServiceStatus {
-            running_tasks: count("running"),
+            running_tasks: count(TaskState::Running),
             desired_tasks: desired,
-            completed_tasks: count("complete"),
+            completed_tasks: count(TaskState::Complete),
         },
         verdict: ServiceVerdict { state, ..ServiceVerdict::default() },
         slots: tasks.len() as u64,
@@ -60,7 +61,11 @@ pub fn explanation(state: ServiceState, desired: u64, tasks: &[&str]) -> Explana
 
 /// Returns the status of an update in the state `state`.
 pub fn update(state: &str) -> Option<UpdateStatus> {
-    Some(UpdateStatus { state: state.into(), message: "the message".into(), ..UpdateStatus::default() })
+    Some(UpdateStatus {
+        state: Some(state.parse().expect("an update state")),
+        message: "the message".into(),
+        ..UpdateStatus::default()
+    })
 }
 
 pub fn cause(kind: &str, summary: &str) -> Problem {

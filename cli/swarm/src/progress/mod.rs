@@ -35,11 +35,7 @@ pub enum WaitPurpose {
     Rebalance,
 }
 
-pub fn state(task: &Task) -> Option<TaskState> {
-    task.status.state.parse().ok()
-}
-
 /// Returns `true` if the task should run, and is not supposed to stop.
 pub fn is_wanted(task: &Task) -> bool {
-    task.desired_state.parse::<TaskState>().is_ok_and(|desired| desired <= TaskState::Complete)
+    task.desired_state <= TaskState::Complete
 }

@@ -43,7 +43,7 @@ fn row(seen: &Explanation, task: &SlotTask, steps: u32) -> (String, Option<(u32,
         return (shorten_error(&task.error), None);
     }
     let is_outdated = is_updating(seen) && !task.updated;
-    match task.state.parse().ok().and_then(step).filter(|step| *step <= steps && !is_outdated) {
+    match step(task.state).filter(|step| *step <= steps && !is_outdated) {
         Some(step) => (format!("{:<STATE_CHARS$}", task.state), Some((step, steps))),
         None => (String::new(), None),
     }
@@ -69,7 +69,7 @@ fn step(state: TaskState) -> Option<u32> {
 }
 
 fn update_state(seen: &Explanation) -> Option<UpdateState> {
-    seen.update_status.as_ref()?.state.parse().ok()
+    seen.update_status.as_ref()?.state
 }
 
 fn is_updating(seen: &Explanation) -> bool {
@@ -132,7 +132,8 @@ pub fn result_lines(seen: &Explanation) -> Vec<ProgressLine> {
         if seen.completions > 0 {
             return vec![ProgressLine::new("", "job complete")];
         }
-        let rollback = seen.update_status.as_ref().filter(|update| update.state == "rollback_completed");
+        let rollback =
+            seen.update_status.as_ref().filter(|update| update.state == Some(UpdateState::RollbackCompleted));
         let converged = ProgressLine::new("verify", format!("Service {name} converged"));
         let rollback = rollback.map(|update| ProgressLine::new("rollback", update.message.clone()));
         return [converged].into_iter().chain(rollback).collect();
@@ -195,9 +196,9 @@ fn rollout_message(seen: &Explanation) -> Option<String> {
 
 /// Returns the state of the task that has made the least progress, or `None` if all tasks are running.
 fn current_step(seen: &Explanation) -> Option<String> {
-    let steps = seen.tasks.iter().filter_map(|task| Some((step(task.state.parse().ok()?)?, &task.state)));
+    let steps = seen.tasks.iter().filter_map(|task| Some((step(task.state)?, task.state)));
     let (_, state) = steps.min()?;
-    (*state != TaskState::Running.to_string()).then(|| state.clone())
+    (state != TaskState::Running).then(|| state.to_string())
 }
 
 fn lower_first(text: &str) -> String {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
 use install::ports::NODE_PORT;
+use model::engine_api::node::ManagerReachability;
 use tokio::io::AsyncReadExt;
 
 use super::server::announced;
@@ -15,7 +16,7 @@ impl ExistingCluster {
     /// Returns the addresses of the managers that work.
     pub fn manager_addresses(&self) -> Vec<SocketAddr> {
         let managers = self.nodes.iter().filter_map(|node| node.manager_status.as_ref());
-        let reachable = managers.filter(|manager| manager.reachability == "reachable");
+        let reachable = managers.filter(|manager| manager.reachability == ManagerReachability::Reachable);
         reachable.filter_map(|manager| manager.addr.parse().ok()).collect()
     }
 }

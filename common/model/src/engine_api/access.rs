@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::object::AccessRole;
+use crate::object::client::ClientState;
+use crate::object::words::words;
+
 /// Body of `POST /swarm/x/client-certs`. The private key stays with the client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -40,15 +44,14 @@ pub struct ClientCertIssued {
 pub struct ClientCert {
     pub serial: String,
     pub name: String,
-    pub role: String,
+    pub role: AccessRole,
     /// Empty for the whole cluster.
     pub stacks: Vec<String>,
     pub issued: String,
     pub expires: String,
     /// Time at which the certificate was revoked. Empty if it was not.
     pub revoked: String,
-    /// State of the certificate: `valid`, `revoked` or `expired`.
-    pub state: String,
+    pub state: ClientState,
 }
 
 /// Response of `DELETE /swarm/x/client-certs/{name or serial}`: serial numbers of the certificates that were revoked.
@@ -98,9 +101,7 @@ pub struct AuditRecord {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub flags: Vec<String>,
     pub object: AuditObject,
-    /// Result of the request: `done`, `refused` if the caller has no access or sends too many requests, `failed` after
-    /// any other error, or `abandoned` if the client disconnected before the response.
-    pub outcome: String,
+    pub outcome: AuditOutcome,
     /// HTTP status of the response. 0 if the client disconnected before the response, or if the request did not use
     /// HTTP, for example when a node requests a certificate.
     pub status: u16,
@@ -121,7 +122,9 @@ pub struct AuditWho {
     /// Name in the client certificate, or ID of the other node for `node` and `node-user`. Empty for users of this
     /// node's own socket.
     pub name: String,
-    pub role: String,
+    /// `None` if the caller has no access.
+    #[serde(with = "super::optional_word")]
+    pub role: Option<AccessRole>,
     /// ID of the local user. For `node-user`, the other node has reported the IDs of the user, the group and the process,
     /// and the manager cannot verify them.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -162,3 +165,27 @@ pub struct CallerInfo {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stacks: Vec<String>,
 }
+
+/// Result of a request in the audit log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AuditOutcome {
+    Done,
+    /// The caller has no access, or sends too many requests.
+    Refused,
+    /// The request ended with any other error.
+    Failed,
+    /// The client disconnected before the response.
+    #[default]
+    Abandoned,
+}
+
+words!(
+    AuditOutcome,
+    "outcome",
+    "done, refused, failed or abandoned",
+    Done = "done",
+    Refused = "refused",
+    Failed = "failed",
+    Abandoned = "abandoned"
+);

@@ -104,7 +104,7 @@ pub fn node_to_api(node: &Node, manager: Option<ManagerStatus>) -> api_node::Nod
         spec: node_spec_to_api(&node.spec),
         description: node.description.as_ref().map(description_to_api).unwrap_or_default(),
         status: api_node::NodeStatus {
-            state: node.status.state.to_string(),
+            state: node.status.state,
             message: node.status.reason.to_string(),
             addr: node.status.addr.clone(),
             certificate_expires_at: node

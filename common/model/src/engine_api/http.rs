@@ -1,7 +1,10 @@
 //! `/swarm/x/http`, an extension to Docker's API: routing by domain, and certificates for HTTPS.
 
+use serde::{Deserialize, Serialize};
+
 use super::document::document;
 use crate::object::sensitive::Sensitive;
+use crate::object::words::words;
 
 document! {
     /// Response of `GET /swarm/x/http`.
@@ -24,8 +27,7 @@ document! {
         pub schemes: String,
         pub service: String,
         pub port: u16,
-        /// `ready`, `impaired` or `closed`.
-        pub state: String,
+        pub state: HttpRouteState,
 
         when_set:
         /// End of the validity of the certificate.
@@ -58,3 +60,23 @@ document! {
         pub eab_hmac_key: Option<Sensitive>,
     }
 }
+
+/// Whether a route serves requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HttpRouteState {
+    Ready,
+    /// The route is open but has a problem, such as a missing certificate.
+    #[default]
+    Impaired,
+    Closed,
+}
+
+words!(
+    HttpRouteState,
+    "route state",
+    "ready, impaired or closed",
+    Ready = "ready",
+    Impaired = "impaired",
+    Closed = "closed"
+);

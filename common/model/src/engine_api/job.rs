@@ -1,6 +1,7 @@
 //! `/swarm/x/jobs`, an extension to Docker's API: scheduled jobs and their runs. Times are in RFC 3339 format.
 
 use super::document::document;
+use crate::object::job_run::JobRunState;
 
 document! {
     pub struct JobList {
@@ -41,8 +42,7 @@ document! {
     pub struct JobRunStatus {
         always:
         pub number: u64,
-        /// `running`, `complete`, `failed`, `replaced`, `skipped` or `missed`.
-        pub state: String,
+        pub state: JobRunState,
 
         when_set:
         pub scheduled_at: String,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::service::Port;
+use crate::wire::mesh::EndpointState;
 
 /// Response of `GET /swarm/x/mesh`: the services that this node can reach, and the node's connections since its daemon
 /// was started.
@@ -60,8 +61,7 @@ pub struct MeshEndpoint {
     pub name: String,
     #[serde(rename = "NodeID")]
     pub node_id: String,
-    /// State of the task in the mesh: `starting`, `serving` or `leaving`.
-    pub state: String,
+    pub state: EndpointState,
     /// Why this node sends less traffic to the task.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub exclusions: Vec<String>,

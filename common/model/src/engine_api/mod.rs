@@ -23,6 +23,7 @@ pub mod mesh;
 pub mod network;
 pub mod node;
 pub mod notification;
+pub mod optional_word;
 pub mod overview;
 pub mod payload;
 pub mod problem;

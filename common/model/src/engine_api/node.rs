@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::swarm::TlsInfo;
 use super::task::GenericResource;
 use super::{ObjectVersion, null_as_default};
+use crate::object::words::words;
+use crate::object::{NodeAvailability, NodeRole, NodeState};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -36,6 +38,19 @@ pub struct NodeSpec {
     /// Availability of the node: `active`, `pause` or `drain`.
     #[serde(deserialize_with = "null_as_default")]
     pub availability: String,
+}
+
+// The fields are strings, because the API rejects an invalid word in a request with Docker's error text.
+impl NodeSpec {
+    /// Returns `None` if the role is empty or invalid.
+    pub fn role(&self) -> Option<NodeRole> {
+        self.role.parse().ok()
+    }
+
+    /// Returns `None` if the availability is empty or invalid.
+    pub fn availability(&self) -> Option<NodeAvailability> {
+        self.availability.parse().ok()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -97,8 +112,7 @@ pub struct Plugin {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeStatus {
-    /// State of the node: `unknown`, `down`, `ready` or `disconnected`.
-    pub state: String,
+    pub state: NodeState,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     pub addr: String,
@@ -112,7 +126,27 @@ pub struct NodeStatus {
 pub struct ManagerStatus {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leader: bool,
-    /// Whether this manager is reachable, according to the manager that responds: `reachable` or `unreachable`.
-    pub reachability: String,
+    /// Whether this manager is reachable, according to the manager that responds.
+    pub reachability: ManagerReachability,
     pub addr: String,
 }
+
+/// Whether a manager responds to other managers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ManagerReachability {
+    /// Only Docker reports this value.
+    #[default]
+    Unknown,
+    Unreachable,
+    Reachable,
+}
+
+words!(
+    ManagerReachability,
+    "reachability",
+    "unknown, unreachable or reachable",
+    Unknown = "unknown",
+    Unreachable = "unreachable",
+    Reachable = "reachable"
+);

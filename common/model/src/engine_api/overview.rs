@@ -5,6 +5,8 @@ use super::document::document;
 use super::load::Load;
 use super::problem::{Problem, ServiceState};
 use super::upgrade::UpgradeStatus;
+use crate::object::service::UpdateState;
+use crate::object::{NodeAvailability, NodeRole, NodeState, TaskState};
 
 document! {
     pub struct ClusterOverview {
@@ -44,9 +46,9 @@ document! {
         #[serde(rename = "ID")]
         pub id: String,
         pub hostname: String,
-        pub role: String,
-        pub state: String,
-        pub availability: String,
+        pub role: NodeRole,
+        pub state: NodeState,
+        pub availability: NodeAvailability,
         /// Time at which `state` last changed.
         pub since: String,
         /// Number of processors of the node. `reserved_cpus` is the part of them that tasks have reserved.
@@ -76,7 +78,7 @@ document! {
         pub name: String,
         /// Name of the task's service, including the name of its stack.
         pub service: String,
-        pub state: String,
+        pub state: TaskState,
         /// Time at which `state` last changed.
         pub since: String,
 
@@ -112,8 +114,8 @@ document! {
         pub completed_tasks: u64,
         /// Name of the stack that the service belongs to.
         pub stack: String,
-        /// State of the last update, such as `updating` or `paused`. Empty without an update.
-        pub update_state: String,
+        /// State of the last update. `None` without an update.
+        pub update_state: Option<UpdateState>,
         pub update_started_at: String,
         /// During an update: number of running tasks with the new spec.
         pub updated_tasks: u64,

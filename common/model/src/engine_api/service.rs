@@ -6,6 +6,8 @@ use super::ObjectVersion;
 use super::document::document;
 use super::problem::ServiceVerdict;
 use super::task::{NetworkAttachment, TaskEvent, TaskSpec};
+use crate::object::service::UpdateState;
+use crate::object::{NodeAvailability, NodeState, TaskState};
 
 document! {
     pub struct Service {
@@ -123,7 +125,7 @@ document! {
 
     pub struct UpdateStatus {
         when_set:
-        pub state: String,
+        pub state: Option<UpdateState>,
         pub started_at: Option<String>,
         pub completed_at: Option<String>,
         pub message: String,
@@ -271,7 +273,7 @@ document! {
         always:
         #[serde(rename = "ID")]
         pub id: String,
-        pub state: String,
+        pub state: TaskState,
         /// Time at which `state` last changed.
         pub since: String,
         /// Number of the task's spec in the history of the service.
@@ -302,8 +304,8 @@ document! {
         pub tasks: u64,
         /// Why the node cannot run another task. Empty if it can.
         pub reasons: Vec<String>,
-        pub state: String,
-        pub availability: String,
+        pub state: NodeState,
+        pub availability: NodeAvailability,
         /// Number of processors of the node. `free_cpus` is the part of them that no task has reserved.
         pub cpus: f64,
         pub memory_bytes: u64,
@@ -322,7 +324,7 @@ document! {
         #[serde(rename = "ID")]
         pub id: String,
         pub slot: u64,
-        pub state: String,
+        pub state: TaskState,
         pub reason: String,
     }
 }

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::null_as_default;
 use super::swarm::Swarm;
+use crate::member_state::MemberState;
+use crate::object::words::words;
 
 /// Response of `GET /version`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -73,8 +75,9 @@ pub struct SwarmInfo {
     #[serde(rename = "NodeID")]
     pub node_id: String,
     pub node_addr: String,
-    /// State of this node in the cluster: `inactive`, `pending`, `active`, `error` or `locked`.
-    pub local_node_state: String,
+    /// `None` if the response contains no state, which Docker's API permits.
+    #[serde(with = "super::optional_word")]
+    pub local_node_state: Option<LocalNodeState>,
     pub control_available: bool,
     pub error: String,
     #[serde(deserialize_with = "null_as_default")]
@@ -182,8 +185,7 @@ pub struct GossipMember {
     pub node_id: String,
     pub hostname: String,
     pub addr: String,
-    /// State of the node in gossip: `alive`, `suspect`, `down` or `left`.
-    pub state: String,
+    pub state: MemberState,
     pub generation: u64,
     pub manager: bool,
     /// ID of the responding node, which reports this state.
@@ -194,3 +196,25 @@ pub struct GossipMember {
     #[serde(rename = "RoundTripMs")]
     pub round_trip_ms: Option<f64>,
 }
+
+/// State of the responding node in its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LocalNodeState {
+    Inactive,
+    Pending,
+    Active,
+    Error,
+    Locked,
+}
+
+words!(
+    LocalNodeState,
+    "state of the local node",
+    "inactive, pending, active, error or locked",
+    Inactive = "inactive",
+    Pending = "pending",
+    Active = "active",
+    Error = "error",
+    Locked = "locked"
+);

@@ -10,7 +10,7 @@ use super::document::document;
 use super::network::TaskNetwork;
 use super::node::Platform;
 use super::service::Port;
-use crate::object::LocalData;
+use crate::object::{LocalData, TaskState};
 use crate::policy::data::may_be_lost;
 
 impl Task {
@@ -48,7 +48,7 @@ document! {
         #[serde(rename = "NodeID")]
         pub node_id: String,
         pub status: TaskStatus,
-        pub desired_state: String,
+        pub desired_state: TaskState,
         pub networks_attachments: Vec<TaskNetwork>,
         /// Extension: how many containers of the task's group are ready, such as `2/2`.
         pub group: String,
@@ -71,10 +71,10 @@ document! {
     pub struct TaskStatus {
         always:
         pub port_status: PortStatus,
+        pub timestamp: String,
+        pub state: TaskState,
 
         when_set:
-        pub timestamp: String,
-        pub state: String,
         pub message: String,
         /// Error message: why the task is waiting, or why it has failed.
         pub err: String,

@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::document::document;
+use crate::object::NodeState;
 use crate::object::sensitive::Sensitive;
+use crate::object::words::words;
 
 document! {
     /// The data of a volume or folder on one node, as returned by `GET /swarm/x/volumes`.
@@ -16,8 +20,7 @@ document! {
         #[serde(rename = "NodeID")]
         pub node_id: String,
         pub hostname: String,
-        /// State of the node: `ready`, `down`, `unknown`, `disconnected` or `removed`.
-        pub node_state: String,
+        pub node_state: VolumeNodeState,
         /// Slots whose tasks have used this copy, such as `shop_db.1`.
         pub used_by: Vec<String>,
         /// `true` if no task uses this copy any more, because the service has continued without it.
@@ -46,15 +49,26 @@ document! {
         pub backup_error: String,
     }
 
+    /// Response of a request that starts a job. It has the members of `VolumeJobStatus`, but only `id` has a value.
+    pub struct VolumeJobStarted {
+        always:
+        #[serde(rename = "ID")]
+        pub id: String,
+        pub kind: String,
+        pub phase: String,
+        pub volumes: Vec<String>,
+        pub target: String,
+        pub sent_bytes: u64,
+        pub total_bytes: u64,
+    }
+
     /// Status of a job that copies volumes, as returned by `GET /swarm/x/volumes/jobs/{id}`.
     pub struct VolumeJobStatus {
         always:
         #[serde(rename = "ID")]
         pub id: String,
-        /// `move`, `clone`, `standby`, `backup` or `restore`.
-        pub kind: String,
-        /// `copying`, `stopping`, `stopped`, `finishing`, `done` or `failed`.
-        pub phase: String,
+        pub kind: VolumeOperation,
+        pub phase: VolumeOperationPhase,
         pub volumes: Vec<String>,
         /// Hostname of the target node, or name of the backup target.
         pub target: String,
@@ -132,5 +146,87 @@ document! {
         /// Responses contain neither this key nor the secret key.
         pub access_key: String,
         pub secret_key: Option<Sensitive>,
+    }
+}
+
+/// Kind of a volume job, without the parameters that the store keeps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeOperation {
+    #[default]
+    Move,
+    Clone,
+    Standby,
+    Backup,
+    Restore,
+}
+
+words!(
+    VolumeOperation,
+    "kind of volume job",
+    "move, clone, standby, backup or restore",
+    Move = "move",
+    Clone = "clone",
+    Standby = "standby",
+    Backup = "backup",
+    Restore = "restore"
+);
+
+/// Phase of a volume job, without the reason of a failure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeOperationPhase {
+    #[default]
+    Copying,
+    Stopping,
+    Stopped,
+    Finishing,
+    Done,
+    Failed,
+}
+
+words!(
+    VolumeOperationPhase,
+    "phase of a volume job",
+    "copying, stopping, stopped, finishing, done or failed",
+    Copying = "copying",
+    Stopping = "stopping",
+    Stopped = "stopped",
+    Finishing = "finishing",
+    Done = "done",
+    Failed = "failed"
+);
+
+/// State of the node that has a copy. A copy remains listed after its node was removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeNodeState {
+    #[default]
+    Unknown,
+    Down,
+    Ready,
+    Disconnected,
+    Removed,
+}
+
+words!(
+    VolumeNodeState,
+    "node state",
+    "unknown, down, ready, disconnected or removed",
+    Unknown = "unknown",
+    Down = "down",
+    Ready = "ready",
+    Disconnected = "disconnected",
+    Removed = "removed"
+);
+
+impl From<NodeState> for VolumeNodeState {
+    fn from(state: NodeState) -> Self {
+        match state {
+            NodeState::Unknown => Self::Unknown,
+            NodeState::Down => Self::Down,
+            NodeState::Ready => Self::Ready,
+            NodeState::Disconnected => Self::Disconnected,
+        }
     }
 }

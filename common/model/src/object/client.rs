@@ -17,10 +17,12 @@ use crate::wire::codec::is_default;
 const CLIENT_NAME_BYTES_MAX: usize = 64;
 
 /// Role of an API client, ordered by permissions. Each role includes the permissions of the roles before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum AccessRole {
     /// Can read the objects, events and logs of the cluster, but not the values of secrets, the values of environment
     /// variables of services, tokens or keys.
+    #[default]
     Viewer,
     /// Can also deploy and change its stacks, and run commands in their tasks.
     Operator,
@@ -99,22 +101,23 @@ pub struct ClientRecord {
     pub hosts: Vec<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ClientState {
+    #[default]
     Valid,
     Revoked,
     Expired,
 }
 
-impl ClientState {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            ClientState::Valid => "valid",
-            ClientState::Revoked => "revoked",
-            ClientState::Expired => "expired",
-        }
-    }
-}
+words!(
+    ClientState,
+    "certificate state",
+    "valid, revoked or expired",
+    Valid = "valid",
+    Revoked = "revoked",
+    Expired = "expired"
+);
 
 impl ClientRecord {
     pub fn state(&self, now: Timestamp) -> ClientState {
@@ -237,7 +240,8 @@ mod tests {
         for good in ["alice", "ci-2", "a.b@c", "A_1"] {
             assert_eq!(check_client_name(good), Ok(()), "{good}");
         }
-        let (long, serial) = ("x".repeat(65), "a".repeat(32));
+        let long = "x".repeat(65);
+        let serial = "a".repeat(32);
         for wrong in ["", "-a", ".a", "a b", "a/b", "ü", "a\n", &long, &serial] {
             assert!(check_client_name(wrong).is_err(), "{wrong}");
         }

@@ -64,8 +64,10 @@ pub enum JobTrigger {
 /// ```text
 /// Running ─▶ Complete, Failed or Replaced          Skipped and Missed never had tasks
 /// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum JobRunState {
+    #[default]
     Running,
     Complete,
     Failed,

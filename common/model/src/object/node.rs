@@ -118,6 +118,7 @@ pub struct NodeSpec {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum NodeRole {
     #[default]
     Worker,
@@ -125,6 +126,7 @@ pub enum NodeRole {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum NodeAvailability {
     /// The node can receive new tasks.
     #[default]
@@ -138,6 +140,7 @@ pub enum NodeAvailability {
 
 /// State of a node, as seen by managers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum NodeState {
     /// The node is new, or has lost its session but may still be alive.
     #[default]

@@ -16,6 +16,7 @@ use super::words::words;
 ///
 /// Desired states in use: Ready (wait before the start), Running, Complete (jobs), Shutdown, Remove.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum TaskState {
     #[default]
     New,

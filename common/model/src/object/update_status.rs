@@ -139,6 +139,7 @@ impl fmt::Display for UpdateCause {
 ///    └─▶ RollbackStarted
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum UpdateState {
     Updating,
     Paused,

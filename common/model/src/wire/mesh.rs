@@ -16,6 +16,7 @@ use super::assignment::hash_words;
 use super::codec::{encode, is_default};
 use crate::object::ports::{EndpointMode, PortConfig, PortProtocol};
 use crate::object::rollout::TrafficSplit;
+use crate::object::words::words;
 use crate::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
 use crate::policy::Policy;
 use crate::policy::connections::ConnectionLabels;
@@ -137,10 +138,12 @@ pub struct RoutedEndpoint {
 }
 
 /// Determines whether a task can open and accept connections through the routing mesh.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum EndpointState {
     /// The task can open connections to other tasks on its networks, but only accepts connections to its own address.
     /// Only used for tasks on networks.
+    #[default]
     Starting,
     /// The task accepts new connections.
     Serving,
@@ -151,6 +154,17 @@ pub enum EndpointState {
     /// The task has a new version that has not proven itself. It only gets connections that no other task accepts.
     Unproven,
 }
+
+words!(
+    EndpointState,
+    "endpoint state",
+    "starting, serving, leaving, impaired or unproven",
+    Starting = "starting",
+    Serving = "serving",
+    Leaving = "leaving",
+    Impaired = "impaired",
+    Unproven = "unproven"
+);
 
 impl RoutedEndpoint {
     /// Returns `true` if the task accepts new connections.

@@ -236,7 +236,7 @@ impl ApiCaller {
         match &self.who {
             CallerIdentity::User { uid, gid, pid } => AuditWho {
                 kind: "user".into(),
-                role: AccessRole::Admin.to_string(),
+                role: Some(AccessRole::Admin),
                 uid: *uid,
                 gid: *gid,
                 pid: *pid,
@@ -245,14 +245,14 @@ impl ApiCaller {
             CallerIdentity::Client { serial, name, role } => AuditWho {
                 kind: "client".into(),
                 name: name.clone(),
-                role: role.to_string(),
+                role: Some(*role),
                 serial: serial.to_string(),
                 ..AuditWho::default()
             },
             CallerIdentity::NodeUser { node, role, user } => AuditWho {
                 kind: "node-user".into(),
                 name: node.to_string(),
-                role: role.map(|role| role.to_string()).unwrap_or_default(),
+                role: *role,
                 uid: user.uid,
                 gid: user.gid,
                 pid: user.pid,
@@ -261,7 +261,7 @@ impl ApiCaller {
             CallerIdentity::Task { grant, node } => AuditWho {
                 kind: "task".into(),
                 name: node.map(|node| node.to_string()).unwrap_or_default(),
-                role: grant.role.to_string(),
+                role: Some(grant.role),
                 ..AuditWho::default()
             },
             CallerIdentity::Other { name } => match name.strip_prefix("node ") {
@@ -367,7 +367,8 @@ mod tests {
 
     #[test]
     fn certificates_that_do_not_match_their_record_are_rejected() {
-        let (tables, now) = (tables(), NOW.plus(Duration::from_secs(10)));
+        let tables = tables();
+        let now = NOW.plus(Duration::from_secs(10));
         use AccessRole::{Admin, Operator};
         let grant = TaskGrant { task: TaskId(1), role: Admin };
         #[rustfmt::skip]

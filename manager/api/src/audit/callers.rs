@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use model::engine_api::access::{AuditAnswer, AuditRecord};
+use model::engine_api::access::{AuditAnswer, AuditOutcome, AuditRecord};
 
 use super::AuditError;
 use super::file::{self, AuditFiles};
@@ -79,9 +79,10 @@ fn list_logs(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
 /// The name contains the outcome, so that failed requests do not displace the changes of the same caller.
 fn log_name(AuditRecord { who, outcome, .. }: &AuditRecord) -> String {
     // A node can claim any role for a task. Only the serial number of a certificate is always verified.
-    let has_access = !who.role.is_empty() && outcome != "refused";
-    let identity =
-        if has_access { format!("{} {} {}", who.serial, who.role, who.name) } else { who.serial.clone() };
+    let identity = match who.role {
+        Some(role) if *outcome != AuditOutcome::Refused => format!("{} {role} {}", who.serial, who.name),
+        _ => who.serial.clone(),
+    };
     let hash = digest(&SHA256, identity.as_bytes());
     let start = u128::from_be_bytes(*hash.as_ref().first_chunk().expect("the hash is longer"));
     format!("{}-{start:032x}-{outcome}", who.kind)
@@ -90,26 +91,30 @@ fn log_name(AuditRecord { who, outcome, .. }: &AuditRecord) -> String {
 #[cfg(test)]
 mod tests {
     use model::engine_api::access::AuditWho;
+    use model::object::AccessRole;
 
     use super::*;
 
-    fn record(kind: &str, serial: &str, outcome: &str) -> AuditRecord {
+    fn record(kind: &str, serial: &str, outcome: AuditOutcome) -> AuditRecord {
         let who = AuditWho {
             kind: kind.into(),
             serial: serial.into(),
-            role: "operator".into(),
+            role: Some(AccessRole::Operator),
             ..AuditWho::default()
         };
-        AuditRecord { who, outcome: outcome.into(), ..AuditRecord::default() }
+        AuditRecord { who, outcome, ..AuditRecord::default() }
     }
 
     #[test]
     fn client_only_displaces_its_own_records_with_the_same_outcome() {
         let folder = tempfile::tempdir().unwrap();
         let mut logs = CallerLogs::open(folder.path()).unwrap();
-        let flood = record("client", "1", "done");
-        let others =
-            [record("user", "", "done"), record("client", "2", "done"), record("client", "1", "failed")];
+        let flood = record("client", "1", AuditOutcome::Done);
+        let others = [
+            record("user", "", AuditOutcome::Done),
+            record("client", "2", AuditOutcome::Done),
+            record("client", "1", AuditOutcome::Failed),
+        ];
         for record in others.iter().chain([&flood]) {
             logs.append(record.clone()).unwrap();
         }
@@ -125,7 +130,8 @@ mod tests {
 
     #[test]
     fn callers_without_access_cannot_create_more_logs() {
-        let (first, mut second) = (record("task", "", "refused"), record("task", "", "refused"));
+        let (first, mut second) =
+            (record("task", "", AuditOutcome::Refused), record("task", "", AuditOutcome::Refused));
         second.who.name = "other".into();
         assert_eq!(log_name(&first), log_name(&second));
     }

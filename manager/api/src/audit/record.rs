@@ -3,7 +3,7 @@
 //! Reads the clock, and passes the record to the writer of the audit log.
 
 use hyper::StatusCode;
-use model::engine_api::access::{AuditObject, AuditRecord, AuditWho};
+use model::engine_api::access::{AuditObject, AuditOutcome, AuditRecord, AuditWho};
 use model::foreign_text;
 use model::object::PayloadKind;
 use model::time::{Clock, Monotonic};
@@ -63,7 +63,7 @@ impl PendingAuditRecord {
             action: format!("{method} {}", sanitize(path)),
             method: sanitize(method),
             path: sanitize(path),
-            outcome: "abandoned".into(),
+            outcome: AuditOutcome::Abandoned,
             ..AuditRecord::default()
         };
         Self { audit: audit.clone(), record, began: clock.monotonic(), written: false }
@@ -92,11 +92,12 @@ impl PendingAuditRecord {
         self.record.status = status.as_u16();
         self.record.error = error.map(redact::error).unwrap_or_default();
         self.record.outcome = match status {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => "refused",
-            status if status.is_client_error() || status.is_server_error() => "failed",
-            _ => "done",
-        }
-        .into();
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => {
+                AuditOutcome::Refused
+            }
+            status if status.is_client_error() || status.is_server_error() => AuditOutcome::Failed,
+            _ => AuditOutcome::Done,
+        };
         self.record.duration = SystemClock.monotonic().since(self.began).as_secs_f64() * 1_000.0;
         if let Some(CreatedObjectId(id)) = made {
             let given = id.as_str();

@@ -1,6 +1,6 @@
 //! Filters audit records for a query. Pure.
 
-use model::engine_api::access::{AuditAnswer, AuditRecord};
+use model::engine_api::access::{AuditAnswer, AuditOutcome, AuditRecord};
 use model::limits::{AUDIT_RECORDS_DEFAULT, AUDIT_RECORDS_MAX};
 use model::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -14,7 +14,7 @@ pub struct AuditFilter {
     pub user: String,
     /// Name of an object, start of its ID, or kind of the object.
     pub object: String,
-    pub outcome: String,
+    pub outcome: Option<AuditOutcome>,
     /// Maximum number of records to return. If more records match, the newest ones are returned.
     pub limit: usize,
 }
@@ -26,13 +26,11 @@ impl Default for AuditFilter {
             until: None,
             user: String::new(),
             object: String::new(),
-            outcome: String::new(),
+            outcome: None,
             limit: AUDIT_RECORDS_DEFAULT,
         }
     }
 }
-
-pub const OUTCOMES: [&str; 4] = ["done", "refused", "failed", "abandoned"];
 
 impl AuditFilter {
     /// Returns the same filter with a `limit` between 1 and `AUDIT_RECORDS_MAX`, the maximum for one request.
@@ -56,7 +54,7 @@ impl AuditFilter {
         };
         self.since.is_none_or(|since| at.is_some_and(|at| at >= since))
             && self.until.is_none_or(|until| at.is_some_and(|at| at <= until))
-            && (self.outcome.is_empty() || record.outcome == self.outcome)
+            && self.outcome.is_none_or(|outcome| record.outcome == outcome)
             && (self.user.is_empty() || is_user())
             && (self.object.is_empty() || is_object())
     }
@@ -87,7 +85,7 @@ mod tests {
             time: Timestamp(time * 1_000_000_000).to_rfc3339(),
             who: AuditWho { name: "alice".into(), uid: Some(7), serial: "aa".into(), ..AuditWho::default() },
             object: AuditObject { kind: "service".into(), id: "abc123".into(), name: "web".into() },
-            outcome: "done".into(),
+            outcome: AuditOutcome::Done,
             ..AuditRecord::default()
         }
     }
@@ -111,8 +109,8 @@ mod tests {
             (AuditFilter { object: "abc".into(), ..base.clone() }, true),
             (AuditFilter { object: "service".into(), ..base.clone() }, true),
             (AuditFilter { object: "node".into(), ..base.clone() }, false),
-            (AuditFilter { outcome: "done".into(), ..base.clone() }, true),
-            (AuditFilter { outcome: "refused".into(), ..base }, false),
+            (AuditFilter { outcome: Some(AuditOutcome::Done), ..base.clone() }, true),
+            (AuditFilter { outcome: Some(AuditOutcome::Refused), ..base }, false),
         ];
         for (selection, expected) in cases {
             assert_eq!(selection.matches(&record(10)), expected, "{selection:?}");

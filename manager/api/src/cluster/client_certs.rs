@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use model::engine_api::access::{ClientCert, ClientCertIssued, ClientCertRequest, ClientCertsRevoked};
+use model::engine_api::access::{
+    AuditOutcome, ClientCert, ClientCertIssued, ClientCertRequest, ClientCertsRevoked,
+};
 use model::error_chain::Report;
 use model::identity::client::request_from_pem;
 use model::object::client::{ClientState, add_client_record, check_client_name, find_clients};
@@ -15,7 +17,7 @@ use model::time::Timestamp;
 use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::access::caller::{ApiCaller, CallerIdentity};
-use crate::audit::select::{AuditFilter, OUTCOMES, merged};
+use crate::audit::select::{AuditFilter, merged};
 use crate::certificates::{issue_client, trusted_roots};
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
@@ -135,12 +137,12 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let shown = |(serial, record): (&ClientSerial, &ClientRecord)| ClientCert {
         serial: serial.to_string(),
         name: record.name.clone(),
-        role: record.role.to_string(),
+        role: record.role,
         stacks: record.stacks.patterns(),
         issued: record.issued.to_rfc3339(),
         expires: record.expires.to_rfc3339(),
         revoked: record.revoked.map(Timestamp::to_rfc3339).unwrap_or_default(),
-        state: record.state(now).as_str().into(),
+        state: record.state(now),
     };
     let certs: Vec<ClientCert> = cluster.clients.iter().map(shown).collect();
     Ok(view.add_consistency_headers(response::json(&certs)?))
@@ -198,22 +200,25 @@ pub(super) fn no_cluster() -> ApiError {
     ApiError::not_found("the cluster is not initialized yet")
 }
 
+fn parse_outcome(word: &str) -> Result<Option<AuditOutcome>, ApiError> {
+    if word.is_empty() {
+        return Ok(None);
+    }
+    word.parse().map(Some).map_err(|_| {
+        let allowed = AuditOutcome::ALL.map(|outcome| outcome.to_string()).join(", ");
+        ApiError::invalid(format!("invalid outcome '{}': use {allowed}", shortened(word)))
+    })
+}
+
 pub(crate) async fn audit(context: &ApiContext, call: ApiCall) -> ApiResult {
     let query = call.query();
-    let outcome = query.get("outcome");
-    if !outcome.is_empty() && !OUTCOMES.contains(&outcome) {
-        return Err(ApiError::invalid(format!(
-            "invalid outcome '{}': use {}",
-            shortened(outcome),
-            OUTCOMES.join(", ")
-        )));
-    }
+    let outcome = parse_outcome(query.get("outcome"))?;
     let selection = AuditFilter {
         since: parse_time("since", query.get("since"))?,
         until: parse_time("until", query.get("until"))?,
         user: query.get("user").into(),
         object: query.get("object").into(),
-        outcome: outcome.into(),
+        outcome,
         limit: query.number("limit")?.unwrap_or(AuditFilter::default().limit),
     }
     .bounded();

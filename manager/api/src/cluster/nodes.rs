@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::engine_api::convert::{node_spec_from_api, node_to_api};
-use model::engine_api::node::{ManagerStatus, Node as ApiNode, NodeSpec as ApiNodeSpec};
+use model::engine_api::node::{ManagerReachability, ManagerStatus, Node as ApiNode, NodeSpec as ApiNodeSpec};
 use model::object::{AccessRole, Node, NodeId, NodeRole};
 use model::policy::check::check_changed_labels;
 use model::policy::table::LabelledObject;
@@ -101,7 +101,11 @@ fn node_response(node: &Node, control: &dyn ClusterControl) -> ApiNode {
         let reachable = leader || control.reachable(node.id);
         ManagerStatus {
             leader,
-            reachability: if reachable { "reachable" } else { "unreachable" }.into(),
+            reachability: if reachable {
+                ManagerReachability::Reachable
+            } else {
+                ManagerReachability::Unreachable
+            },
             addr: record.addr.clone(),
         }
     });

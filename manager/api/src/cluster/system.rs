@@ -122,14 +122,7 @@ fn swarm_info(host: &dyn ApiHost, status: &HostStatus) -> SwarmInfo {
     let mut info = SwarmInfo {
         node_id: status.node.map(|node| node.to_string()).unwrap_or_default(),
         node_addr: status.advertise_ip.map(|addr| addr.to_string()).unwrap_or_default(),
-        local_node_state: match &status.state {
-            LocalState::Inactive => "inactive",
-            LocalState::Pending => "pending",
-            LocalState::Active => "active",
-            LocalState::Error(_) => "error",
-            LocalState::Locked => "locked",
-        }
-        .into(),
+        local_node_state: Some(status.state.to_api()),
         control_available: control.is_some(),
         error: match &status.state {
             LocalState::Error(reason) => reason.to_string(),

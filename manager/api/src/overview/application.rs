@@ -6,7 +6,8 @@ use control::domains;
 use control::rollouts::waits_for_user;
 use model::engine_api::application::{ApplicationParts, ScaledService, WaitingRollout};
 use model::engine_api::job::ScheduledJob;
-use model::engine_api::volume::VolumeCopySummary;
+use model::engine_api::volume::{VolumeCopySummary, VolumeNodeState};
+use model::object::job_run::JobRunState;
 use model::object::{Service, VolumeCopy, scaling};
 use model::policy::scaling::ReplicaRange;
 use model::time::Timestamp;
@@ -62,8 +63,10 @@ fn describe(tables: &Tables, query: &ServiceQuery, name: &str, now: Timestamp) -
     let are_cut = [
         cut(&mut parts.rollouts, |_| false),
         cut(&mut parts.routes, |route| !route.problem.is_empty()),
-        cut(&mut parts.volumes, |copy| !copy.backup_error.is_empty() || copy.node_state != "ready"),
-        cut(&mut parts.jobs, |job| job.runs.iter().any(|run| run.state == "failed")),
+        cut(&mut parts.volumes, |copy| {
+            !copy.backup_error.is_empty() || copy.node_state != VolumeNodeState::Ready
+        }),
+        cut(&mut parts.jobs, |job| job.runs.iter().any(|run| run.state == JobRunState::Failed)),
         cut(&mut parts.scaling, |_| false),
     ];
     ApplicationParts { is_partial: are_cut.contains(&true), ..parts }
@@ -90,7 +93,8 @@ fn waiting(service: &Service) -> Option<WaitingRollout> {
 
 fn job(tables: &Tables, service: &Service) -> Option<ScheduledJob> {
     let mut job = service.schedule.as_ref().and_then(|_| jobs::describe(tables, service))?;
-    let last_result = job.runs.iter().position(|run| matches!(&*run.state, "complete" | "failed"));
+    let last_result =
+        job.runs.iter().position(|run| matches!(run.state, JobRunState::Complete | JobRunState::Failed));
     let runs = job.runs.into_iter().enumerate();
     job.runs =
         runs.filter(|(index, _)| *index == 0 || Some(*index) == last_result).map(|(_, run)| run).collect();

@@ -32,9 +32,9 @@ fn describe(
     NodeOverview {
         id: node.id.to_string(),
         hostname: node.hostname_or_id(),
-        role: node.role.to_string(),
-        state: node.status.state.to_string(),
-        availability: node.spec.availability.to_string(),
+        role: node.role,
+        state: node.status.state,
+        availability: node.spec.availability,
         since: node.status.since.to_rfc3339(),
         cpus: resources.map_or(0.0, |resources| resources.nano_cpus as f64 / 1e9),
         memory_bytes: resources

@@ -134,7 +134,7 @@ pub fn describe(tables: &Tables, row: &ServiceRow, state: ServiceState) -> Servi
         ..ServiceOverview::default()
     };
     if let Some(update) = &service.update {
-        shown.update_state = update.state.to_string();
+        shown.update_state = Some(update.state);
         shown.update_started_at = update.started_at.to_rfc3339();
     }
     if has_two_specs(service) {

@@ -70,7 +70,7 @@ fn describe(tables: &Tables, task: &Task) -> Option<TaskOverview> {
             TaskSlot::Node(_) => name.into(),
         },
         service: service.name().into(),
-        state: task.status.state.to_string(),
+        state: task.status.state,
         since: task.state_since().to_rfc3339(),
         global: matches!(task.slot, TaskSlot::Node(_)),
         updated: has_two_specs(service) && matches_spec(tables, service, task),

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use hyper::StatusCode;
-use model::engine_api::access::{AuditRecord, AuditWho};
+use model::engine_api::access::{AuditOutcome, AuditRecord, AuditWho};
 use model::error_chain::Report;
 use model::identity::ApiServerNames;
 use model::limits::{API_HANDSHAKES_MAX, API_SERVER_CERTIFICATE_TIME};
@@ -256,7 +256,7 @@ impl TcpApiServer {
             who: AuditWho { kind: "stranger".into(), ..AuditWho::default() },
             from: SocketAddr::new(addr.ip().to_canonical(), addr.port()).to_string(),
             action: "connect".into(),
-            outcome: "refused".into(),
+            outcome: AuditOutcome::Refused,
             status: StatusCode::UNAUTHORIZED.as_u16(),
             error: crate::audit::redact::text(reason),
             ..AuditRecord::default()

@@ -14,7 +14,7 @@ use model::engine_api::convert::service_to_api;
 use model::engine_api::service::{Explanation, NodeVerdict, RolloutProgress, UpdateProgress, WaitingTask};
 use model::object::placement::Constraint;
 use model::object::ports::{PortConfig, PortProtocol, PublishMode};
-use model::object::{Node, NodeId, Service, ServiceMode, Task, TaskState};
+use model::object::{Node, NodeAvailability, NodeId, NodeState, Service, ServiceMode, Task, TaskState};
 use model::policy::rollout::RolloutPolicy;
 use model::policy::scaling::ReplicaRange;
 use model::time::Timestamp;
@@ -75,19 +75,19 @@ fn limited_explanation(
     with_details: bool,
 ) -> Explanation {
     let mut limited = explanation(tables, service, now);
-    let pending = TaskState::Pending.to_string();
-    if with_details && limited.waiting.iter().any(|task| task.state == pending) {
+    if with_details && limited.waiting.iter().any(|task| task.state == TaskState::Pending) {
         limited.nodes = verdicts(tables, service);
         // Put suitable nodes first, followed by the nodes that come closest to being suitable.
         limited.nodes.sort_by_key(|node| {
-            let accepts_tasks = node.state == "ready" && node.availability == "active";
+            let accepts_tasks =
+                node.state == NodeState::Ready && node.availability == NodeAvailability::Active;
             let meets_constraints = node.unmet_constraints.is_empty();
             let likeness = (node.suitable, meets_constraints, accepts_tasks, node.free_memory_bytes);
             (Reverse(likeness), node.hostname.clone())
         });
         limited.nodes.truncate(limit);
     }
-    limited.waiting.sort_by_key(|task| task.state != pending);
+    limited.waiting.sort_by_key(|task| task.state != TaskState::Pending);
     limited.waiting.truncate(limit);
     let slots = slots::newest_tasks(tables, service);
     limited.slots = slots.len() as u64;
@@ -105,7 +105,7 @@ fn explanation(tables: &Tables, service: &Service, now: Timestamp) -> Explanatio
         .map(|task| WaitingTask {
             id: task.id.to_string(),
             slot: task.slot.number(),
-            state: task.status.state.to_string(),
+            state: task.status.state,
             reason: match awaited(task) {
                 Some((data, node)) => placement::awaited_data_text(tables, &data, node),
                 None => reason(tables, task, now),
@@ -201,8 +201,8 @@ fn verdicts(tables: &Tables, service: &Service) -> Vec<NodeVerdict> {
                 .map(|failure| explain_refusal(tables, service, node.id, failure))
                 .collect(),
             failed_check: found.failure.iter().map(|failure| failure.filter.name()).collect(),
-            state: node.status.state.to_string(),
-            availability: node.spec.availability.to_string(),
+            state: node.status.state,
+            availability: node.spec.availability,
             cpus: resources.map_or(0.0, |resources| cpus(resources.nano_cpus.into())),
             memory_bytes: resources.map_or(0, |resources| bytes(resources.memory_bytes.into())),
             free_cpus: cpus(found.free_nano_cpus),

@@ -133,7 +133,7 @@ fn describe_run(run: &JobRun) -> JobRunStatus {
     };
     JobRunStatus {
         number: run.number,
-        state: run.state.to_string(),
+        state: run.state,
         scheduled_at: time_text(scheduled_at),
         user,
         started_at: time_text(run.state.has_started().then_some(run.started_at)),

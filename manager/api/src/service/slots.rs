@@ -75,7 +75,7 @@ impl NewestTask<'_> {
             cause: task.status.error.cause().map(|cause| cause.name().into()).unwrap_or_default(),
             id: task.id.to_string(),
             timeline: if with_timeline { timeline(tables, task) } else { Vec::new() },
-            state: task.status.state.to_string(),
+            state: task.status.state,
             since: task.state_since().to_rfc3339(),
             spec_number: task.spec,
             slot: match task.slot {

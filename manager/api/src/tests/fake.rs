@@ -12,6 +12,7 @@ use hyper::StatusCode;
 use model::engine_api::mesh::MeshView;
 use model::engine_api::system::{GossipMember, RaftStatus};
 use model::identity::UnlockKey;
+use model::member_state::MemberState;
 use model::object::cluster::Authority;
 use model::object::data_stamp::FoundData;
 use model::object::node::{
@@ -192,9 +193,10 @@ impl ClusterControl for FakeCluster {
         changes: Vec<ProposedChange>,
     ) -> BoxFuture<'_, Result<Option<Version>, ControlError>> {
         async {
-            match self.outdated.lock().unwrap().is_some() {
-                true => Ok(None),
-                false => self.propose(changes).now_or_never().expect("`propose` never waits").map(Some),
+            if self.outdated.lock().unwrap().is_some() {
+                Ok(None)
+            } else {
+                self.propose(changes).now_or_never().expect("`propose` never waits").map(Some)
             }
         }
         .boxed()
@@ -439,7 +441,7 @@ impl ApiHost for FakeHost {
     }
 
     fn gossip(&self) -> Vec<GossipMember> {
-        vec![GossipMember { hostname: "host-1".into(), state: "alive".into(), ..GossipMember::default() }]
+        vec![GossipMember { hostname: "host-1".into(), state: MemberState::Alive, ..GossipMember::default() }]
     }
 
     fn mesh(&self) -> BoxFuture<'_, Option<MeshView>> {

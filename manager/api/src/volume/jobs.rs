@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use control::volumes::{self, JobRequest, JobStep, StoredJob};
-use model::engine_api::volume::{VolumeJobStatus, VolumeRequest};
+use model::engine_api::volume::{
+    VolumeJobStarted, VolumeJobStatus, VolumeOperation, VolumeOperationPhase, VolumeRequest,
+};
 use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
 use model::object::{TaskSlot, TaskState, VolumeCopy, VolumeJobId};
 use model::random::SystemRandom;
@@ -41,7 +43,7 @@ async fn start(
             "" => (kind != VolumeJobKind::Move).then_some(copy.node),
             name => Some(ready_node(tables, name)?.id),
         };
-        let action = format!("cannot {} the {}", kind_word(&kind), copy.data);
+        let action = format!("cannot {} the {}", operation(&kind), copy.data);
         let changes =
             volumes::start(tables, JobRequest { id, copy, kind: kind.clone(), target }, control.now());
         Ok((changes.map_err(|reason| ApiError::conflict(format!("{action}: {reason:#}")))?, ()))
@@ -51,7 +53,7 @@ async fn start(
 }
 
 pub(super) fn started(id: VolumeJobId) -> ApiResult {
-    response::created(&VolumeJobStatus { id: id.to_string(), ..VolumeJobStatus::default() })
+    response::created(&VolumeJobStarted { id: id.to_string(), ..VolumeJobStarted::default() })
 }
 
 pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult {
@@ -88,7 +90,7 @@ pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResul
     if restarts_tasks && stored.job.phase == VolumeJobPhase::Done {
         add_starting_tasks(&view.tables, &stored.job, &stored.copies, &mut status);
         if let Some(undone) = stored.job.undoes.filter(|_| status.starting.is_empty()) {
-            status.phase = "failed".into();
+            status.phase = VolumeOperationPhase::Failed;
             status.error = format!(
                 "A task could not start there, so the tasks run on {} again. {}",
                 status.target, undone.reason
@@ -102,17 +104,17 @@ pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResul
 /// Returns the status of a job, without its volumes and tasks.
 pub(super) fn status(tables: &Tables, job: &VolumeJob) -> VolumeJobStatus {
     let (phase, error) = match &job.phase {
-        VolumeJobPhase::Copying => ("copying", ""),
-        VolumeJobPhase::Stopping => ("stopping", ""),
-        VolumeJobPhase::Stopped => ("stopped", ""),
-        VolumeJobPhase::Finishing => ("finishing", ""),
-        VolumeJobPhase::Done => ("done", ""),
-        VolumeJobPhase::Failed { reason } => ("failed", reason.as_str()),
+        VolumeJobPhase::Copying => (VolumeOperationPhase::Copying, ""),
+        VolumeJobPhase::Stopping => (VolumeOperationPhase::Stopping, ""),
+        VolumeJobPhase::Stopped => (VolumeOperationPhase::Stopped, ""),
+        VolumeJobPhase::Finishing => (VolumeOperationPhase::Finishing, ""),
+        VolumeJobPhase::Done => (VolumeOperationPhase::Done, ""),
+        VolumeJobPhase::Failed { reason } => (VolumeOperationPhase::Failed, reason.as_str()),
     };
     VolumeJobStatus {
         id: job.id.to_string(),
-        kind: kind_word(&job.kind).into(),
-        phase: phase.into(),
+        kind: operation(&job.kind),
+        phase,
         target: job.kind.backup_target().map_or_else(|| tables.hostname_or_id(job.target), Into::into),
         sent_bytes: job.sent_bytes,
         total_bytes: job.total_bytes,
@@ -122,13 +124,13 @@ pub(super) fn status(tables: &Tables, job: &VolumeJob) -> VolumeJobStatus {
     }
 }
 
-fn kind_word(kind: &VolumeJobKind) -> &'static str {
+fn operation(kind: &VolumeJobKind) -> VolumeOperation {
     match kind {
-        VolumeJobKind::Move => "move",
-        VolumeJobKind::Clone { .. } => "clone",
-        VolumeJobKind::Standby => "standby",
-        VolumeJobKind::Backup { .. } => "backup",
-        VolumeJobKind::Restore(_) => "restore",
+        VolumeJobKind::Move => VolumeOperation::Move,
+        VolumeJobKind::Clone { .. } => VolumeOperation::Clone,
+        VolumeJobKind::Standby => VolumeOperation::Standby,
+        VolumeJobKind::Backup { .. } => VolumeOperation::Backup,
+        VolumeJobKind::Restore(_) => VolumeOperation::Restore,
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use control::placement::policy_of;
 use control::volumes::{self, CopyUser};
 use futures_util::future::join_all;
-use model::engine_api::volume::VolumeCopySummary;
+use model::engine_api::volume::{VolumeCopySummary, VolumeNodeState};
 use model::object::{LocalData, NodeId, TaskSlot, VolumeCopy};
 use model::policy::data::LostDataPolicy;
 use model::time::Timestamp;
@@ -99,7 +99,7 @@ pub(crate) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
         kind: kind(&copy.data).into(),
         node_id: copy.node.to_string(),
         hostname: node.map_or_else(|| copy.hostname.clone(), |node| node.hostname_or_id()),
-        node_state: node.map_or("removed".into(), |node| node.status.state.to_string()),
+        node_state: node.map_or(VolumeNodeState::Removed, |node| node.status.state.into()),
         used_by: used_by.collect(),
         outdated: copy.is_outdated,
         bound: with_policy(LostDataPolicy::Wait),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, anyhow, bail};
-use model::engine_api::http::{HttpRouteStatus, HttpStatus};
+use model::engine_api::http::{HttpRouteState, HttpRouteStatus, HttpStatus};
 use model::identity::domain::DomainCertificate;
 use model::object::http::HttpSettings;
 use model::object::node::NodeProblemKind;
@@ -92,9 +92,9 @@ pub fn status(tables: &Tables, now: Timestamp) -> HttpStatus {
             .or_else(|| certificate?.problem.clone())
             .or_else(|| expires_at.filter(|end| *end < now).map(|_| "the certificate has expired".into()));
         let state = match &problem {
-            _ if route.is_closed => "closed",
-            Some(_) => "impaired",
-            None => "ready",
+            _ if route.is_closed => HttpRouteState::Closed,
+            Some(_) => HttpRouteState::Impaired,
+            None => HttpRouteState::Ready,
         };
         let schemes = match route.schemes {
             RouteSchemes::Both if !route.redirects => "http,https",
@@ -107,7 +107,7 @@ pub fn status(tables: &Tables, now: Timestamp) -> HttpStatus {
             schemes: schemes.into(),
             service: service.name().into(),
             port: route.port,
-            state: state.into(),
+            state,
             expires_at: expires_at.map(Timestamp::to_rfc3339).unwrap_or_default(),
             problem: problem.unwrap_or_default(),
         });

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use model::engine_api::access::AuditOutcome;
 use model::error_chain::Report;
 use model::limits::{FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX, JOIN_FRAME_BYTES_MAX};
 use model::object::node::IssuedNodeCertificate;
@@ -29,7 +30,7 @@ const JOIN_REQUEST_WAIT: Duration = Duration::from_secs(5);
 pub struct CertificateRequestOutcome {
     /// `done` or `refused`. `None` if no audit record is needed, because the node was told to try again or has only
     /// requested the root certificate.
-    pub outcome: Option<&'static str>,
+    pub outcome: Option<AuditOutcome>,
     /// ID of the node that got a certificate, or an empty string.
     pub node: String,
     pub error: String,
@@ -38,8 +39,12 @@ pub struct CertificateRequestOutcome {
 impl CertificateRequestOutcome {
     fn of(response: &NodeJoinResponse) -> Self {
         let (outcome, node, error) = match response {
-            NodeJoinResponse::Certificate(issued) => (Some("done"), issued.node.to_string(), String::new()),
-            NodeJoinResponse::Refused { reason } => (Some("refused"), String::new(), reason.clone()),
+            NodeJoinResponse::Certificate(issued) => {
+                (Some(AuditOutcome::Done), issued.node.to_string(), String::new())
+            }
+            NodeJoinResponse::Refused { reason } => {
+                (Some(AuditOutcome::Refused), String::new(), reason.clone())
+            }
             _ => (None, String::new(), String::new()),
         };
         Self { outcome, node, error }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use futures_util::future::BoxFuture;
-use model::engine_api::access::{AuditObject, AuditRecord, AuditWho};
+use model::engine_api::access::{AuditObject, AuditOutcome, AuditRecord, AuditWho};
 use model::object::NodeId;
 use store::Tables;
 use system::frame::MessageError;
@@ -59,7 +59,7 @@ impl ManagerHandle {
                     from: addr.to_string(),
                     action: "image fetch".into(),
                     object: AuditObject { kind: "image".into(), id: String::new(), name: image },
-                    outcome: "refused".into(),
+                    outcome: AuditOutcome::Refused,
                     error: reason,
                     ..AuditRecord::default()
                 })

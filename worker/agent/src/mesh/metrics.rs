@@ -49,7 +49,7 @@ pub fn write(
             EndpointState::Unproven,
         ] {
             let count = known.endpoints.iter().filter(|endpoint| endpoint.state == state).count();
-            let labels = format!("{},state=\"{}\"", of_service(known), view::state_name(state));
+            let labels = format!("{},state=\"{state}\"", of_service(known));
             page.sample("swarm_mesh_endpoints", &labels, count);
         }
     }

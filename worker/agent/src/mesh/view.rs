@@ -10,7 +10,7 @@ use model::engine_api::mesh::{MeshConnections, MeshEndpoint, MeshLatency, MeshNe
 use model::object::TaskId;
 use model::wire::load::TaskExclusion;
 use model::wire::mesh as wire;
-use model::wire::mesh::{EndpointState, RoutedServiceNetwork};
+use model::wire::mesh::RoutedServiceNetwork;
 use traffic::stats::{StatsByService, TaskStats};
 use traffic::table::{KnownService, MeshTable};
 
@@ -46,7 +46,7 @@ fn service(
             task_id: endpoint.task.to_string(),
             name: task_name(name, endpoint),
             node_id: endpoint.node.to_string(),
-            state: state_name(endpoint.state).into(),
+            state: endpoint.state,
             exclusions: exclusions.map(ToString::to_string).collect(),
             addresses: addresses(networks, endpoint),
             connections,
@@ -69,16 +69,6 @@ fn service(
 /// name.
 pub fn task_name(service: &str, endpoint: &wire::RoutedEndpoint) -> String {
     format!("{service}.{}", endpoint.slot)
-}
-
-pub fn state_name(state: EndpointState) -> &'static str {
-    match state {
-        EndpointState::Starting => "starting",
-        EndpointState::Serving => "serving",
-        EndpointState::Leaving => "leaving",
-        EndpointState::Impaired => "impaired",
-        EndpointState::Unproven => "unproven",
-    }
 }
 
 fn network(network: &RoutedServiceNetwork) -> MeshNetwork {
@@ -124,6 +114,7 @@ fn milliseconds(time: Duration) -> f64 {
 mod tests {
     use super::*;
     use model::object::{NetworkId, ServiceId};
+    use model::wire::mesh::EndpointState;
     use traffic::stats::ConnectionStats;
     use traffic::testing::{endpoint, service, table};
 
@@ -161,8 +152,8 @@ mod tests {
         assert_eq!(web.served.retries, 1);
         let [first, second] = &web.endpoints[..] else { panic!("{web:?}") };
         assert_eq!(
-            (first.name.as_str(), first.state.as_str(), first.connections.total),
-            ("s1.1", "serving", 1)
+            (first.name.as_str(), first.state, first.connections.total),
+            ("s1.1", EndpointState::Serving, 1)
         );
         assert_eq!(first.connections.latency.mean_ms, 1.5);
         let other = NetworkId(8).to_string();
@@ -170,7 +161,10 @@ mod tests {
             first.addresses,
             [("front".to_owned(), "10.0.1.3".to_owned()), (other, "10.0.2.3".into())].into()
         );
-        assert_eq!((second.state.as_str(), &second.connections), ("leaving", &MeshConnections::default()));
+        assert_eq!(
+            (second.state, &second.connections),
+            (EndpointState::Leaving, &MeshConnections::default())
+        );
         assert_eq!(second.served.last_retry, "the task is about to stop");
     }
 }

@@ -61,7 +61,7 @@ fn ca_request_matches_docker() {
 
 fn node(state: &str, issuer: &str, root: &str) -> Node {
     let mut node = Node::default();
-    node.status.state = state.into();
+    node.status.state = state.parse().unwrap();
     node.description.tls_info = TlsInfo {
         trust_root: root.into(),
         cert_issuer_subject: "s".into(),

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use model::engine_api::ApiErrorKind;
 use model::engine_api::service::Service;
 use model::engine_api::task::Task;
+use model::object::TaskState;
 use serde_json::Value;
 
 use crate::client::{ApiClient, ClientError, escape};
@@ -66,7 +67,7 @@ async fn select_task_of(client: &ApiClient, service: &str, reference: &str) -> a
 
 /// Selects a running task. Prefers tasks that accept connections, then the lowest slot, then the newest task.
 fn select(tasks: &[Task]) -> Option<&Task> {
-    let running = tasks.iter().filter(|task| task.status.state == "running");
+    let running = tasks.iter().filter(|task| task.status.state == TaskState::Running);
     running.min_by_key(|task| (!task.status.ready, task.slot, Reverse(&task.created_at)))
 }
 
@@ -99,15 +100,16 @@ mod tests {
 
     #[test]
     fn a_ready_running_task_is_selected() {
-        let task = |(id, slot, state, ready, created): (&str, u64, &str, bool, &str)| {
+        let task = |(id, slot, state, ready, created): (&str, u64, TaskState, bool, &str)| {
             let mut task = Task { id: id.into(), slot, created_at: created.into(), ..Task::default() };
-            (task.status.state, task.status.ready) = (state.into(), ready);
+            task.status.state = state;
+            task.status.ready = ready;
             task
         };
-        let starting = ("a", 1, "starting", false, "2026-01-01");
-        let unready = ("b", 1, "running", false, "2026-01-01");
-        let ready = ("c", 3, "running", true, "2026-01-01");
-        let newer = ("d", 3, "running", true, "2026-01-02");
+        let starting = ("a", 1, TaskState::Starting, false, "2026-01-01");
+        let unready = ("b", 1, TaskState::Running, false, "2026-01-01");
+        let ready = ("c", 3, TaskState::Running, true, "2026-01-01");
+        let newer = ("d", 3, TaskState::Running, true, "2026-01-02");
         #[rustfmt::skip]
         let cases = [ // tasks, ID of the selected task
             (vec![],                                None),

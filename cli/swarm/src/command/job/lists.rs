@@ -1,6 +1,7 @@
 //! `swarm job ls` and `swarm job history`: list the scheduled jobs, and the runs of one job.
 
 use model::engine_api::job::{JobList, JobRunStatus, ScheduledJob};
+use model::engine_api::optional_word;
 use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 use system::clock::SystemClock;
@@ -135,7 +136,7 @@ fn job_row(job: &ScheduledJob, list: &ListFlags, now: Timestamp) -> Value {
         "Next": next.unwrap_or_default(),
         "NextAt": job.next_run,
         "Last": last.map(|run| human::ago(&run.started_at, now)).unwrap_or_default(),
-        "LastState": last.map_or("", |run| &run.state),
+        "LastState": optional_word::text(last.map(|run| run.state)),
     })
 }
 

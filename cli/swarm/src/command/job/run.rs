@@ -59,7 +59,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<ExitCode> {
     if !args.wait.quiet && !run.task_id.is_empty() {
         print_last_lines(client, &service, &run.task_id).await;
     }
-    if run.state == JobRunState::Complete.to_string() {
+    if run.state == JobRunState::Complete {
         print_line(&format!("Run {number} of {name} completed in {}", lists::duration(&run)))?;
         return Ok(ExitCode::SUCCESS);
     }

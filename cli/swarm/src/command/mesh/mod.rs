@@ -8,6 +8,7 @@ mod top;
 
 use clap::Subcommand;
 use model::engine_api::mesh::{MeshService, MeshView};
+use model::wire::mesh::EndpointState;
 
 use crate::client::{ApiClient, ClientError};
 
@@ -70,6 +71,7 @@ async fn request_view(client: &ApiClient) -> Result<MeshView, ClientError> {
 
 /// Returns the number of endpoints that accept connections and the number of all endpoints, for example `1/2`.
 fn endpoints(service: &MeshService) -> String {
-    let serving = service.endpoints.iter().filter(|endpoint| endpoint.state == "serving").count();
+    let serving =
+        service.endpoints.iter().filter(|endpoint| endpoint.state == EndpointState::Serving).count();
     format!("{serving}/{}", service.endpoints.len())
 }

@@ -4,6 +4,8 @@ use anyhow::Context;
 use model::engine_api::node::Node;
 use model::engine_api::swarm::{JoinRequest, Swarm};
 use model::engine_api::system::GossipMember;
+use model::member_state::MemberState;
+use model::object::NodeRole;
 use serde_json::Value;
 
 use crate::client::ApiClient;
@@ -86,13 +88,13 @@ fn has_joined(machine: &KnownMachine, before: &[Node], after: &[Node]) -> bool {
 }
 
 fn is_manager(node: &Node) -> bool {
-    node.spec.role == NodeRoleArg::Manager.as_str()
+    node.spec.role() == Some(NodeRole::Manager)
 }
 
 async fn describe_cluster(client: &ApiClient) -> anyhow::Result<ExistingCluster> {
     let version: Value = client.get("/version").await?;
     let members: Vec<GossipMember> = client.get("/swarm/x/gossip").await?;
-    let alive = members.iter().filter(|member| member.state == "alive");
+    let alive = members.iter().filter(|member| member.state == MemberState::Alive);
     Ok(ExistingCluster {
         version: text(&version, &["Version"]).parse().context("the manager has an invalid version")?,
         nodes: client.get("/nodes").await?,

@@ -85,7 +85,7 @@ fn write_pretty(out: &mut String, node: &Node) -> std::fmt::Result {
     writeln!(out, "Hostname:              \t{}", description.hostname)?;
     writeln!(out, "Joined at:             \t{}", go_time(&node.created_at))?;
     writeln!(out, "Status:")?;
-    writeln!(out, " State:\t\t\t{}", title(&node.status.state))?;
+    writeln!(out, " State:\t\t\t{}", title(&node.status.state.to_string()))?;
     if !node.status.message.is_empty() {
         writeln!(out, " Message:              \t{}", title(&node.status.message))?;
     }
@@ -96,7 +96,7 @@ fn write_pretty(out: &mut String, node: &Node) -> std::fmt::Result {
     if let Some(manager) = &node.manager_status {
         writeln!(out, "Manager Status:")?;
         writeln!(out, " Address:\t\t{}", manager.addr)?;
-        writeln!(out, " Raft Status:\t\t{}", title(&manager.reachability))?;
+        writeln!(out, " Raft Status:\t\t{}", title(&manager.reachability.to_string()))?;
         writeln!(out, " Leader:\t\t{}", if manager.leader { "Yes" } else { "No" })?;
     }
     writeln!(out, "Platform:")?;

@@ -94,13 +94,13 @@ fn row(node: &Node, this: &SwarmInfo) -> Value {
     let manager_status = match &node.manager_status {
         None => "",
         Some(manager) if manager.leader => "leader",
-        Some(manager) => &manager.reachability,
+        Some(manager) => &manager.reachability.to_string(),
     };
     json!({
         "ID": node.id,
         "Self": node.id == this.node_id,
         "Hostname": node.description.hostname,
-        "Status": title(&node.status.state),
+        "Status": title(&node.status.state.to_string()),
         "Availability": title(&node.spec.availability),
         "ManagerStatus": title(manager_status),
         "EngineVersion": node.description.engine.engine_version,

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use model::engine_api::task::Task;
+use model::object::TaskState;
 use model::time::{Clock, Monotonic};
 use system::clock::SystemClock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
@@ -160,7 +161,7 @@ pub async fn ends_within(client: &ApiClient, task: &Task, patience: Duration) ->
 pub async fn exit_code(client: &ApiClient, service: &OneOffService, task: &Task) -> anyhow::Result<u8> {
     let task = ended_task(client, task).await?;
     let code = start::exit_code(&task);
-    if code == 0 && task.status.state != "complete" {
+    if code == 0 && task.status.state != TaskState::Complete {
         let reason = if task.status.err.is_empty() { &task.status.message } else { &task.status.err };
         let text = format!("the task of {} is {}: {reason}", service.name, task.status.state);
         return Err(CommandFailure::new(ExitReason::Failed, text).into());

@@ -12,8 +12,8 @@ use crate::command::service::observe;
 use crate::exit::{CommandFailure, ExitReason};
 use crate::parse::filter::{FilterOption, with_filters};
 use crate::polling::StatePolling;
+use crate::progress::WaitPurpose;
 use crate::progress::show::{ProgressDisplay, ProgressLine, shorten_error};
-use crate::progress::{WaitPurpose, state};
 
 /// Waits until the task of `service` runs or has ended, and returns the task. Fails if the task cannot start.
 pub async fn wait(client: &ApiClient, service: &OneOffService, quiet: bool) -> anyhow::Result<Task> {
@@ -33,16 +33,16 @@ pub async fn wait(client: &ApiClient, service: &OneOffService, quiet: bool) -> a
                 if let Some(task) = &task {
                     if has_run(task) {
                         if is_terminal {
-                            show(task.status.state.clone()); // replaces the last message
+                            show(task.status.state.to_string()); // replaces the last message
                         }
                         return Ok(task.clone());
                     }
-                    if matches!(state(task), Some(TaskState::Failed | TaskState::Rejected)) {
+                    if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
                         let text = describe_failure(service, &task.status.err);
                         return Err(CommandFailure::new(ExitReason::Failed, text).into());
                     }
                     show(match task.status.err.as_str() {
-                        "" => task.status.state.clone(),
+                        "" => task.status.state.to_string(),
                         reason => format!("{}: {}", task.status.state, shorten_error(reason)),
                     });
                 }
@@ -83,14 +83,14 @@ fn describe_failure(service: &OneOffService, reason: &str) -> String {
 }
 
 pub fn has_ended(task: &Task) -> bool {
-    state(task).is_some_and(TaskState::is_final)
+    task.status.state.is_final()
 }
 
 /// Returns `true` if the command of the task has started, and has possibly ended.
 fn has_run(task: &Task) -> bool {
-    match state(task) {
-        Some(TaskState::Running | TaskState::Complete) => true,
-        Some(TaskState::Failed) => exit_code(task) != 0,
+    match task.status.state {
+        TaskState::Running | TaskState::Complete => true,
+        TaskState::Failed => exit_code(task) != 0,
         _ => false,
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use model::engine_api::problem::ServiceState;
 use model::engine_api::service::{Explanation, Service};
 use model::limits::CONVERGE_POLL_MIN;
+use model::object::service::UpdateState;
 
 use super::convergence_check::{ConvergenceCheck, ServiceObservation};
 use super::explain;
@@ -98,7 +99,8 @@ impl<'a> ConvergenceWait<'a> {
     }
 
     fn show(&mut self, seen: &Explanation) {
-        let rollback = seen.update_status.as_ref().filter(|status| status.state == "rollback_started");
+        let rollback =
+            seen.update_status.as_ref().filter(|status| status.state == Some(UpdateState::RollbackStarted));
         if let Some(status) = rollback
             && !self.rollback_reported
         {

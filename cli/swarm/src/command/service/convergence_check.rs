@@ -119,9 +119,7 @@ impl ConvergenceCheck {
         let update = seen.update_status.as_ref()?;
         let cause = failed_update(seen);
         let is_failure = match self.purpose {
-            WaitPurpose::Apply | WaitPurpose::Scale => {
-                update.state == UpdateState::RollbackCompleted.to_string()
-            }
+            WaitPurpose::Apply | WaitPurpose::Scale => update.state == Some(UpdateState::RollbackCompleted),
             WaitPurpose::Wait => cause.is_some(),
             WaitPurpose::RollBack | WaitPurpose::Rebalance => false,
         };

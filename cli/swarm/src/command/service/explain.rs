@@ -151,13 +151,15 @@ fn short(id: &str) -> String {
 mod tests {
     use model::engine_api::problem::{ProblemCommand, ServiceState, ServiceVerdict};
     use model::engine_api::service::{NodeVerdict, ServiceStatus, UpdateStatus, WaitingTask};
+    use model::object::TaskState;
+    use model::object::service::UpdateState;
 
     use super::*;
 
     #[test]
     fn an_explanation_shows_the_cause_and_the_next_command() {
         let update_status = UpdateStatus {
-            state: "paused".into(),
+            state: Some(UpdateState::Paused),
             message: "update paused due to failure or early termination of task t".into(),
             ..UpdateStatus::default()
         };
@@ -188,7 +190,7 @@ mod tests {
             waiting: vec![WaitingTask {
                 id: "u".repeat(25),
                 slot: 2,
-                state: "pending".into(),
+                state: TaskState::Pending,
                 reason: "no suitable node".into(),
             }],
             nodes: vec![

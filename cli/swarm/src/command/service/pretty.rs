@@ -7,6 +7,7 @@ use std::fmt::{self, Write};
 use model::engine_api::container::ContainerSpec;
 use model::engine_api::service::{Service, UpdateConfig};
 use model::engine_api::task::TaskSpec;
+use model::object::service::UpdateState;
 use model::time::Timestamp;
 
 use crate::output::human;
@@ -76,18 +77,19 @@ fn write_mode(out: &mut String, service: &Service) -> fmt::Result {
 }
 
 fn write_update_status(out: &mut String, service: &Service, now: Timestamp) -> fmt::Result {
-    let Some(status) = service.update_status.as_ref().filter(|status| !status.state.is_empty()) else {
+    let Some(status) = service.update_status.as_ref() else { return Ok(()) };
+    let Some(state) = status.state else {
         return Ok(());
     };
     let ago = |at: &Option<String>| {
         let at = at.as_deref().and_then(Timestamp::from_rfc3339);
         at.map(|at| format!("{} ago", human::duration(now.since(at))))
     };
-    writeln!(out, "UpdateStatus:\n State:\t\t{}", status.state)?;
+    writeln!(out, "UpdateStatus:\n State:\t\t{state}")?;
     if let Some(started) = ago(&status.started_at) {
         writeln!(out, " Started:\t{started}")?;
     }
-    if let Some(completed) = ago(&status.completed_at).filter(|_| status.state == "completed") {
+    if let Some(completed) = ago(&status.completed_at).filter(|_| state == UpdateState::Completed) {
         writeln!(out, " Completed:\t{completed}")?;
     }
     writeln!(out, " Message:\t{}", status.message)

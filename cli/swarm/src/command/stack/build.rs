@@ -57,7 +57,7 @@ pub async fn run(
                     images. Run the command on a manager";
         return Err(CommandFailure::new(ExitReason::NoManager, text).into());
     }
-    let is_admin = client.get::<AuditWho>("/swarm/x/caller").await?.role == AccessRole::Admin.as_str();
+    let is_admin = client.get::<AuditWho>("/swarm/x/caller").await?.role == Some(AccessRole::Admin);
     for first in builds {
         if images.contains_key(&first.tagged()) {
             continue;

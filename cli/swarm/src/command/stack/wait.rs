@@ -187,8 +187,7 @@ impl<'a> StackWait<'a> {
         observed: ServiceObservation,
     ) -> anyhow::Result<()> {
         let update = observed.seen.update_status.as_ref();
-        let is_rollback =
-            update.and_then(|update| update.state.parse().ok()).is_some_and(UpdateState::is_rollback);
+        let is_rollback = update.and_then(|update| update.state).is_some_and(UpdateState::is_rollback);
         let is_paused_by_user = update.is_some_and(|update| !update.paused_by.is_empty());
         let result = awaited.check.result(&observed, self.flags.timeout.is_some());
         match (&revision.failure, result) {

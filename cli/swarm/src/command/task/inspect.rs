@@ -46,8 +46,8 @@ fn pretty(task: &Task) -> String {
     let fields = [
         ("ID", &task.id),
         ("Name", &task.name),
-        ("Desired state", &task.desired_state),
-        ("State", &status.state),
+        ("Desired state", &task.desired_state.to_string()),
+        ("State", &status.state.to_string()),
         ("Error", &status.err),
         ("Health check", &status.output),
     ];

@@ -9,7 +9,8 @@ use anyhow::{Context, bail, ensure};
 use daemon::leftovers;
 use install::layout::{self, InstallMethod};
 use install::lock::InstallationLock;
-use model::engine_api::node::Node;
+use model::engine_api::node::{ManagerReachability, Node};
+use model::engine_api::system::LocalNodeState;
 use serde_json::Value;
 use system::paths::{self, DaemonSocket};
 
@@ -96,7 +97,10 @@ async fn release(client: &ApiClient, state_dir: &Path, engine: Option<&Path>) ->
         info => info?,
     };
     let state = text(&info, &["Swarm", "LocalNodeState"]);
-    ensure!(state == "active", "the state of this node is {state}. Check it with `swarm info`");
+    ensure!(
+        state.parse() == Ok(LocalNodeState::Active),
+        "the state of this node is {state}. Check it with `swarm info`"
+    );
     let me = text(&info, &["Swarm", "NodeID"]);
     if is_manager(&info) {
         check_quorum(&client.get::<Vec<Node>>("/nodes").await?, me)?;
@@ -120,7 +124,7 @@ fn is_manager(info: &Value) -> bool {
 
 fn check_quorum(nodes: &[Node], me: &str) -> anyhow::Result<()> {
     let others = || nodes.iter().filter(|node| node.id != me).filter_map(|node| node.manager_status.as_ref());
-    let reachable = others().filter(|manager| manager.reachability == "reachable").count();
+    let reachable = others().filter(|manager| manager.reachability == ManagerReachability::Reachable).count();
     match others().count() {
         0 => bail!(
             "this node is the last manager, so the cluster would be deleted. Use `swarm node promote` first"
@@ -155,16 +159,16 @@ mod tests {
 
     #[test]
     fn remaining_managers_need_a_quorum() {
-        let manager = |id: &str, reachability: &str| {
-            let status = ManagerStatus { reachability: reachability.into(), ..Default::default() };
+        let manager = |id: &str, reachability: ManagerReachability| {
+            let status = ManagerStatus { reachability, ..Default::default() };
             Node { id: id.into(), manager_status: Some(status), ..Default::default() }
         };
         // other managers that are reachable and unreachable, whether this one may leave
         for (up, down, accepted) in [(0, 0, false), (1, 0, true), (1, 1, false), (2, 1, true), (2, 2, false)]
         {
-            let mut nodes = vec![manager("me", "reachable"), Node::default()];
-            nodes.extend(vec![manager("up", "reachable"); up]);
-            nodes.extend(vec![manager("down", "unreachable"); down]);
+            let mut nodes = vec![manager("me", ManagerReachability::Reachable), Node::default()];
+            nodes.extend(vec![manager("up", ManagerReachability::Reachable); up]);
+            nodes.extend(vec![manager("down", ManagerReachability::Unreachable); down]);
             assert_eq!(check_quorum(&nodes, "me").is_ok(), accepted, "{up} up, {down} down");
         }
     }

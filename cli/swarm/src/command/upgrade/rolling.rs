@@ -12,6 +12,7 @@ use model::engine_api::node::Node;
 use model::engine_api::problem::{Problem, ProblemSeverity};
 use model::engine_api::program::{ProgramStatus, ProgramSwitch};
 use model::foreign_text;
+use model::object::{NodeAvailability, NodeState};
 use serde_json::Value;
 
 use super::plan::{self, NodeProgram, UpgradeStep};
@@ -32,7 +33,8 @@ const NAME_CHARS_MAX: usize = 64;
 pub async fn upgrade(client: &ApiClient, requested: Option<Version>) -> anyhow::Result<()> {
     let mut releases = Releases::fetch().await?;
     let to = requested.clone().map_or_else(|| releases.newest(), Ok)?;
-    let (nodes, failures) = programs(client, |node| node.spec.availability == "drain").await?;
+    let (nodes, failures) =
+        programs(client, |node| node.spec.availability() == Some(NodeAvailability::Drain)).await?;
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     let mut steps = plan::upgrade(&nodes, &to, requested.is_some())?;
     // A missing or damaged file must not stop the upgrade halfway.
@@ -113,7 +115,7 @@ async fn programs(
     let mut failures = Vec::new();
     for node in client.get_with_retries::<Vec<Node>>("/nodes").await? {
         let name = foreign_text::clean(&node.description.hostname, NAME_CHARS_MAX);
-        if node.status.state != "ready" {
+        if node.status.state != NodeState::Ready {
             ensure!(
                 may_be_off(&node),
                 "node {name} is not ready. Start it, remove it with `swarm node rm {name}`, or leave it out with `swarm \

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use model::engine_api::volume::{VolumeJobStatus, VolumeRequest};
+use model::engine_api::volume::{
+    VolumeJobStarted, VolumeJobStatus, VolumeOperation, VolumeOperationPhase, VolumeRequest,
+};
 use model::limits::{CONVERGE_BLOCKED_MAX, CONVERGE_STALLED_MAX};
 use model::time::Clock;
 use system::clock::SystemClock;
@@ -18,7 +20,7 @@ use crate::progress::show::{ProgressDisplay, ProgressLine};
 
 /// Starts a job. `action` is `move`, `clone`, `backup` or `restore`.
 pub async fn start(client: &ApiClient, action: &str, request: &VolumeRequest) -> anyhow::Result<String> {
-    let started: VolumeJobStatus = client.post_for(&format!("{PATH}/{action}"), request).await?;
+    let started: VolumeJobStarted = client.post_for(&format!("{PATH}/{action}"), request).await?;
     Ok(started.id)
 }
 
@@ -37,7 +39,7 @@ async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<S
         let now = SystemClock.monotonic();
         match response {
             Ok(status) => {
-                if (&status.phase, status.sent_bytes) != (&known.phase, known.sent_bytes) {
+                if (status.phase, status.sent_bytes) != (known.phase, known.sent_bytes) {
                     changed = now;
                 }
                 known = status;
@@ -63,32 +65,35 @@ async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<S
 
 /// Describes what a job is doing.
 pub fn describe(job: &VolumeJobStatus) -> String {
+    use VolumeOperation::{Backup, Move, Restore};
+    use VolumeOperationPhase::{Copying, Done, Failed, Finishing, Stopped, Stopping};
+
     let target = &job.target;
     let sent = bytes(job.sent_bytes);
     let total = bytes(job.total_bytes);
-    match job.phase.as_str() {
-        "copying" | "stopped" if job.kind == "backup" => format!("reading the data: {sent}"),
-        "finishing" if job.kind == "backup" && job.total_bytes == 0 => {
+    match job.phase {
+        Copying | Stopped if job.kind == Backup => format!("reading the data: {sent}"),
+        Finishing if job.kind == Backup && job.total_bytes == 0 => {
             format!("compressing the data: {sent}")
         }
-        "finishing" if job.kind == "backup" => format!("uploading to {target}: {sent} of {total}"),
-        "copying" if job.kind == "restore" => format!("downloading and checking the backup: {sent}"),
-        "stopped" | "finishing" if job.kind == "restore" => "replacing the data".into(),
-        "done" if job.kind == "restore" && !job.starting.is_empty() => {
+        Finishing if job.kind == Backup => format!("uploading to {target}: {sent} of {total}"),
+        Copying if job.kind == Restore => format!("downloading and checking the backup: {sent}"),
+        Stopped | Finishing if job.kind == Restore => "replacing the data".into(),
+        Done if job.kind == Restore && !job.starting.is_empty() => {
             format!("starting ({})", job.starting.join(", "))
         }
-        "done" if job.kind == "restore" => format!("restored from {target}"),
-        "copying" if job.total_bytes == 0 => format!("copying to {target}"),
-        "copying" if job.sent_bytes >= job.total_bytes => {
+        Done if job.kind == Restore => format!("restored from {target}"),
+        Copying if job.total_bytes == 0 => format!("copying to {target}"),
+        Copying if job.sent_bytes >= job.total_bytes => {
             format!("copying changes to {target}: {sent}")
         }
-        "copying" => format!("copying to {target}: {sent} of {total}"),
-        "stopping" => "stopping the tasks".into(),
-        "stopped" => format!("copying the last changes to {target}"),
-        "done" if !job.starting.is_empty() => format!("starting on {target} ({})", job.starting.join(", ")),
-        "done" if job.kind == "move" => format!("moved to {target}"),
-        "done" => format!("copied to {target}"),
-        other => other.into(),
+        Copying => format!("copying to {target}: {sent} of {total}"),
+        Stopping => "stopping the tasks".into(),
+        Stopped => format!("copying the last changes to {target}"),
+        Done if !job.starting.is_empty() => format!("starting on {target} ({})", job.starting.join(", ")),
+        Done if job.kind == Move => format!("moved to {target}"),
+        Done => format!("copied to {target}"),
+        Finishing | Failed => job.phase.to_string(),
     }
 }
 
@@ -96,9 +101,11 @@ pub fn describe(job: &VolumeJobStatus) -> String {
 fn end(job: &VolumeJobStatus, unchanged: Duration) -> Option<Result<(), CommandFailure>> {
     let volumes = job.volumes.join(", ");
     let target = &job.target;
-    let (reason, text) = match job.phase.as_str() {
-        "done" if job.starting.is_empty() => return Some(Ok(())),
-        "failed" if matches!(&*job.kind, "backup" | "restore") => {
+    let (reason, text) = match job.phase {
+        VolumeOperationPhase::Done if job.starting.is_empty() => return Some(Ok(())),
+        VolumeOperationPhase::Failed
+            if matches!(job.kind, VolumeOperation::Backup | VolumeOperation::Restore) =>
+        {
             let output = if job.output.is_empty() { "" } else { "\nOutput of the command: " };
             let text = format!(
                 "the {} of {volumes} has failed.\n{}{output}{}",
@@ -108,17 +115,22 @@ fn end(job: &VolumeJobStatus, unchanged: Duration) -> Option<Result<(), CommandF
             );
             (ExitReason::Failed, text)
         }
-        "failed" => {
+        VolumeOperationPhase::Failed => {
             let text = format!(
                 "cannot {} {volumes} to {target}.\n{}\nThe data is unchanged on its node.",
                 job.kind, job.error
             );
             (ExitReason::Failed, text)
         }
-        "done" if unchanged >= if job.blocked { CONVERGE_BLOCKED_MAX } else { CONVERGE_STALLED_MAX } => {
+        VolumeOperationPhase::Done
+            if unchanged >= if job.blocked { CONVERGE_BLOCKED_MAX } else { CONVERGE_STALLED_MAX } =>
+        {
             let tasks = job.starting.join("\n  ");
-            let done =
-                if job.kind == "restore" { "was restored".into() } else { format!("has moved to {target}") };
+            let done = if job.kind == VolumeOperation::Restore {
+                "was restored".into()
+            } else {
+                format!("has moved to {target}")
+            };
             (ExitReason::Failed, format!("{volumes} {done}, but not all tasks are running:\n  {tasks}"))
         }
         _ if unchanged >= CONVERGE_STALLED_MAX => {
@@ -137,18 +149,17 @@ mod tests {
     fn move_only_succeeds_when_its_tasks_are_running() {
         #[rustfmt::skip]
         let cases = [ // phase, number of starting tasks, one is blocked, seconds without progress, success
-            ("copying", 0, false, 899, None),
-            ("copying", 0, false, 900, Some(false)),
-            ("failed",  0, false, 0,   Some(false)),
-            ("done",    1, false, 60,  None),
-            ("done",    1, true,  59,  None),
-            ("done",    1, true,  60,  Some(false)),
-            ("done",    0, false, 0,   Some(true)),
+            (VolumeOperationPhase::Copying, 0, false, 899, None),
+            (VolumeOperationPhase::Copying, 0, false, 900, Some(false)),
+            (VolumeOperationPhase::Failed,  0, false, 0,   Some(false)),
+            (VolumeOperationPhase::Done,    1, false, 60,  None),
+            (VolumeOperationPhase::Done,    1, true,  59,  None),
+            (VolumeOperationPhase::Done,    1, true,  60,  Some(false)),
+            (VolumeOperationPhase::Done,    0, false, 0,   Some(true)),
         ];
         for (phase, starting, blocked, seconds, expected) in cases {
             let starting = vec!["db.1: preparing".into(); starting];
-            let job =
-                VolumeJobStatus { phase: phase.into(), starting, blocked, ..VolumeJobStatus::default() };
+            let job = VolumeJobStatus { phase, starting, blocked, ..VolumeJobStatus::default() };
             assert_eq!(
                 end(&job, Duration::from_secs(seconds)).map(|end| end.is_ok()),
                 expected,

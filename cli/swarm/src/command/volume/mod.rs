@@ -11,7 +11,7 @@ mod target;
 use std::collections::BTreeSet;
 
 use clap::Subcommand;
-use model::engine_api::volume::{VolumeCopySummary, VolumeRequest};
+use model::engine_api::volume::{VolumeCopySummary, VolumeOperationPhase, VolumeRequest};
 use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 use system::clock::SystemClock;
@@ -241,8 +241,10 @@ fn status(copy: &VolumeCopySummary, now: Timestamp) -> String {
         (false, true) => "outdated",
         (false, false) => "current",
     };
-    match copy.job.as_ref().filter(|job| !copy.outdated && job.phase != "done") {
-        Some(job) if job.phase == "failed" => format!("{state}, last {} failed: {}", job.kind, job.error),
+    match copy.job.as_ref().filter(|job| !copy.outdated && job.phase != VolumeOperationPhase::Done) {
+        Some(job) if job.phase == VolumeOperationPhase::Failed => {
+            format!("{state}, last {} failed: {}", job.kind, job.error)
+        }
         Some(job) => format!("{state}, {}: {}", job.kind, job::describe(job)),
         None if !copy.outdated && !copy.backup_error.is_empty() => {
             format!("{state}, last backup failed: {}", copy.backup_error)

@@ -188,7 +188,7 @@ fn port_from_api(port: api::Port) -> Result<PortConfig, ConvertError> {
 
 fn update_status_to_api(status: &UpdateStatus) -> api::UpdateStatus {
     api::UpdateStatus {
-        state: status.state.to_string(),
+        state: Some(status.state),
         started_at: Some(status.started_at.to_rfc3339()),
         completed_at: status.completed_at.map(Timestamp::to_rfc3339),
         message: status.message.clone(),

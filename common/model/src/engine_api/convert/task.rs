@@ -34,7 +34,7 @@ pub fn task_to_api(task: &Task, service: Option<&Service>, shown: Arc<api::TaskS
         slot: task.slot.number(),
         node_id: task.node.map(|node| node.to_string()).unwrap_or_default(),
         status: status_to_api(task),
-        desired_state: task.desired.to_string(),
+        desired_state: task.desired,
         networks_attachments: Vec::new(),
         group: String::new(),
         generic_resources: task
@@ -60,7 +60,7 @@ fn status_to_api(task: &Task) -> api::TaskStatus {
     let at = if at.0 == 0 { task.meta.created_at } else { *at };
     api::TaskStatus {
         timestamp: at.to_rfc3339(),
-        state: state.to_string(),
+        state: *state,
         message: if message.is_empty() { state.default_message() } else { message }.into(),
         err: error.to_string(),
         container_status: container.as_ref().map(|container| api::ContainerStatus {

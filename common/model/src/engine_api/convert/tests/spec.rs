@@ -136,14 +136,14 @@ fn task_has_the_spec_version_that_it_uses() {
     assert_eq!(shown.spec.container_spec.as_ref().expect("the value is set").image, "nginx:1@sha256:00");
     assert_eq!((shown.slot, shown.labels["a"].as_str()), (3, "b"));
     let status = shown.status;
-    assert_eq!((status.state.as_str(), status.message.as_str()), ("pending", "pending task scheduling"));
+    assert_eq!((status.state, status.message.as_str()), (TaskState::Pending, "pending task scheduling"));
     assert_eq!((status.err.as_str(), status.timestamp), ("no suitable node", at.to_rfc3339()));
 
     let node = NodeId(5 << 120);
     let global = Task::new(TaskId(1 << 127), service.id, TaskSlot::Node(node), 9, TaskState::Shutdown);
     let shown = task_to_api(&global, Some(&service), Default::default());
     assert_eq!((shown.name, shown.slot), (format!("web.{node}.{}", global.id), 0));
-    assert_eq!((shown.node_id, shown.desired_state), (node.to_string(), "shutdown".into()));
+    assert_eq!((shown.node_id, shown.desired_state), (node.to_string(), TaskState::Shutdown));
 }
 
 #[test]
