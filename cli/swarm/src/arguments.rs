@@ -9,8 +9,8 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::command::{
     audit, backup, ca, client_cert, context, cp, dashboard, debug, doctor, documents, entry, events, exec,
     gossip, help, http, image, info, init, job, join, join_token, leave, load, machine, mesh, network, node,
-    notify, payload, port_forward, raft, registry, restore, rollout, run, service, stack, task, uninstall,
-    unlock, unlock_key, update, upgrade, version, volume,
+    notify, port_forward, raft, registry, restore, rollout, run, secret_and_config, service, stack, task,
+    uninstall, unlock, unlock_key, update, upgrade, version, volume,
 };
 use crate::context::DaemonSelection;
 use crate::context::endpoint::{DaemonAddress, TlsFiles};
@@ -203,14 +203,14 @@ pub enum Command {
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Secret {
         #[command(subcommand)]
-        command: Box<payload::secret::Command>,
+        command: Box<secret_and_config::secret::Command>,
     },
 
     /// Manage configs
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Config {
         #[command(subcommand)]
-        command: Box<payload::config::Command>,
+        command: Box<secret_and_config::config::Command>,
     },
 
     /// Manage the data of services

@@ -152,7 +152,7 @@ fn check_single_node(command: &Command, endpoint: &DaemonEndpoint) -> Result<(),
 /// Returns `true` if a command prints the state of objects in the cluster and ends. Without a leader, such a command
 /// prints the last known state.
 fn only_displays_state(command: &Command) -> bool {
-    use command::{job, network, node, payload, service, stack, task};
+    use command::{job, network, node, secret_and_config, service, stack, task};
     match command {
         Command::Node { command } => {
             matches!(command, node::Command::Ls(_) | node::Command::Inspect(_) | node::Command::Ps(_))
@@ -171,11 +171,11 @@ fn only_displays_state(command: &Command) -> bool {
             matches!(**command, network::Command::Ls(_) | network::Command::Inspect(_))
         }
         Command::Secret { command } => {
-            use payload::secret::Command::{History, Inspect, Ls};
+            use secret_and_config::secret::Command::{History, Inspect, Ls};
             matches!(**command, History(_) | Inspect(_) | Ls(_))
         }
         Command::Config { command } => {
-            use payload::config::Command::{History, Inspect, Ls};
+            use secret_and_config::config::Command::{History, Inspect, Ls};
             matches!(**command, History(_) | Inspect(_) | Ls(_))
         }
         _ => false,
@@ -218,8 +218,8 @@ async fn run_api_command(command: Command, client: &ApiClient) -> anyhow::Result
         Command::Volume { command } => command::volume::run(command, client).await?,
         Command::ClientCert { command } => command::client_cert::run(command, client).await?,
         Command::Audit(args) => command::audit::run(args, client).await?,
-        Command::Secret { command } => command::payload::secret::run(*command, client).await?,
-        Command::Config { command } => command::payload::config::run(*command, client).await?,
+        Command::Secret { command } => command::secret_and_config::secret::run(*command, client).await?,
+        Command::Config { command } => command::secret_and_config::config::run(*command, client).await?,
         Command::Mesh { command } => command::mesh::run(command, client).await?,
         Command::Network { command } => command::network::run(*command, client).await?,
         Command::Image { command } => command::image::run(command, client).await?,

@@ -1,6 +1,6 @@
 //! The decisions of the leader, as functions of the stored state and the time.
 //!
-//! `machine` is the control loop. Each topic in the list below is one folder: its `topic.rs` says when to decide, its
+//! `control_loop` runs the topics. Each topic in the list below is one folder: its `topic.rs` says when to decide, its
 //! `problems` what `swarm doctor` reports, and its other files contain the rules. `topic` is the interface between them.
 //!
 //! These folders serve the topics and the API:
@@ -11,12 +11,12 @@
 //! Not here: waiting and writing (`leader` of the crate `server`), and the I/O that decisions request (the crate `effects`).
 
 pub mod boundary;
+pub mod control_loop;
 pub mod deployments;
 pub mod domains;
 pub mod entry;
 pub mod images;
 pub mod load;
-pub mod machine;
 pub mod maintenance;
 pub mod nodes;
 pub mod notifications;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use control::ControlTopic;
-use control::machine::ControlSettings;
+use control::control_loop::ControlSettings;
 use control::nodes::liveness::LivenessTimeouts;
 use futures_util::future::try_join_all;
 use model::limits::PROPOSAL_CHANGES_MAX;

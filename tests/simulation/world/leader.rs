@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use control::control_loop::{ControlMachine, ControlSettings};
 use control::load::LeaderLoad;
-use control::machine::{ControlMachine, ControlSettings};
 use control::nodes::liveness::SessionActivity;
 use control::topic::{ControlDecision, ControlEvent, ControlView, GossipSighting, SessionEvent};
 use model::object::{NodeDescription, NodeId};

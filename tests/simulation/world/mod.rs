@@ -18,7 +18,7 @@ mod simulation;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use control::machine::ControlSettings;
+use control::control_loop::ControlSettings;
 use model::object::NodeId;
 use model::random::SeededRandom;
 use model::time::{Monotonic, Timestamp};

@@ -7,8 +7,8 @@ use model::policy::data::is_data_label;
 use super::keys::{self, KeyRule, Shape, Treatment};
 use super::load::NOWHERE;
 use super::members;
-use super::node::{YamlMap, YamlNode};
 use super::problem::Problems;
+use super::yaml_node::{YamlMap, YamlNode};
 
 pub fn check(file: &YamlMap, problems: &mut Problems) {
     section(file, keys::FILE, problems);

@@ -4,8 +4,8 @@
 
 use model::engine_api::node::Node;
 
-use super::node::{SourcePosition, YamlNode};
 use super::problem::Problems;
+use super::yaml_node::{SourcePosition, YamlNode};
 use super::{LoadedStack, StackFileError, members};
 
 /// What a stack uses, but does not create.

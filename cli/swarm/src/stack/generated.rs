@@ -7,7 +7,7 @@ use model::engine_api::stack::StackDeployRequest;
 use model::policy::Labels;
 use model::policy::stack::MountChoice;
 
-use super::node::YamlNode;
+use super::yaml_node::YamlNode;
 use super::{ChosenPath, DeployedStack, LoadedStack, LocalContent, Project, members, service_key};
 
 /// The file of a secret or config, for one service that uses it.

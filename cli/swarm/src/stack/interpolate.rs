@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, anyhow, bail};
 
-use super::node::{YamlNode, YamlValue};
 use super::problem::Problems;
+use super::yaml_node::{YamlNode, YamlValue};
 
 pub type Variables = BTreeMap<String, String>;
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::interpolate::{Interpolation, Variables};
-use super::node::{SourcePosition, YamlMap, YamlNode, YamlValue};
 use super::problem::{Problems, Severity};
+use super::yaml_node::{SourcePosition, YamlMap, YamlNode, YamlValue};
 use super::{StackRequest, check, env_file, keys, merge, normalize, resolve, yaml};
 
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];

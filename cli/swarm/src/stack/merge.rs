@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::keys::{self, KeyRule, Shape};
-use super::node::{OnMerge, YamlMap, YamlNode, YamlValue};
+use super::yaml_node::{OnMerge, YamlMap, YamlNode, YamlValue};
 
 /// Merges the section `later` into `earlier`. `rules` determines how the values of each key are merged.
 pub fn merge(earlier: &mut YamlMap, later: YamlMap, rules: &[KeyRule]) {

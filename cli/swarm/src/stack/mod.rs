@@ -2,7 +2,7 @@
 //!
 //! This folder is pure. The caller reads the files (`StackRequest::read`). Each file passes these steps:
 //!
-//! 1. `yaml` parses the file into `node`, with positions.
+//! 1. `yaml` parses the file into `yaml_node`, with positions.
 //! 2. `interpolate` replaces variables, also with the values of `.env` (`env_file`).
 //! 3. `normalize` converts all short forms (`short_form`) by the table in `keys`.
 //! 4. `load` resolves `extends` and `include`, and merges the files (`merge`).
@@ -23,7 +23,6 @@ mod interpolate;
 mod keys;
 mod load;
 mod merge;
-mod node;
 mod normalize;
 mod print;
 mod problem;
@@ -35,6 +34,7 @@ mod short_form;
 mod tests;
 mod volumes_from;
 mod yaml;
+mod yaml_node;
 
 use std::path::{Path, PathBuf};
 
@@ -47,8 +47,8 @@ pub use project::{LocalContent, PathVolume, Project, ProjectPath};
 pub use sharing::ChosenPath;
 
 use load::Loader;
-use node::{YamlMap, YamlNode};
 use problem::Problems;
+use yaml_node::{YamlMap, YamlNode};
 
 /// Parameters for loading the Compose files of a stack.
 pub struct StackRequest<'a> {

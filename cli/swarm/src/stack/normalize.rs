@@ -6,9 +6,9 @@
 use std::path::{Component, Path, PathBuf};
 
 use super::keys::{self, KeyRule, Shape};
-use super::node::{OnMerge, YamlMap, YamlNode, YamlValue};
 use super::problem::Problems;
 use super::short_form;
+use super::yaml_node::{OnMerge, YamlMap, YamlNode, YamlValue};
 
 /// Maximum number of entries in a list such as `ports`, after ranges have been expanded.
 const ITEMS_MAX: usize = 20_000;

@@ -1,6 +1,6 @@
 //! Writes a loaded file as YAML that Docker, Docker Compose and Swarm can read.
 
-use super::node::{YamlMap, YamlNode, YamlValue};
+use super::yaml_node::{YamlMap, YamlNode, YamlValue};
 
 /// Returns the file as YAML. `escape` writes `$` as `$$`, so that loading the output does not replace variables again.
 pub fn to_yaml(file: &YamlMap, escape: bool) -> String {

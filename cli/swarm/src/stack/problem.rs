@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::StackFileError;
-use super::node::SourcePosition;
+use super::yaml_node::SourcePosition;
 
 /// Maximum length of a source line that is shown below a problem, in characters. Longer lines are not shown.
 const LINE_CHARACTERS_MAX: usize = 160;

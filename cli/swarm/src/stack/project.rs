@@ -22,9 +22,9 @@ use model::policy::stack::{COPIED_FILE_LABEL, MOUNTS_LABEL, MountChoice, PROJECT
 use super::deployed::{DeployedStack, mounts};
 use super::generated::{PayloadFile, payload_files};
 use super::load::NOWHERE;
-use super::node::{SourcePosition, YamlNode};
 use super::problem::Problems;
 use super::sharing::{OuterMount, find_groups};
+use super::yaml_node::{SourcePosition, YamlNode};
 use super::{LoadedStack, StackFileError, members};
 
 /// Maximum length of the readable part of the name of a config or volume. The name of a config has at most 64 characters.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::interpolate::Variables;
 use super::keys::{self, KeyRule, Shape, Treatment};
-use super::node::{YamlMap, YamlNode, YamlValue};
+use super::yaml_node::{YamlMap, YamlNode, YamlValue};
 
 /// Removes the services whose profiles are not active. Services without profiles are always active.
 pub fn select_profiles(file: &mut YamlMap, profiles: &[String], variables: &Variables) {

@@ -3,8 +3,8 @@
 
 use anyhow::{anyhow, bail};
 
-use super::node::{SourcePosition, YamlNode, YamlValue};
 use super::problem::Problems;
+use super::yaml_node::{SourcePosition, YamlNode, YamlValue};
 
 /// Function that converts a short form into mappings. The error is a message for the user. Warnings are
 /// added to the problems.

@@ -1,7 +1,7 @@
 //! Copies the mounts that `volumes_from` refers to, so that all rules about shared files and data apply to them.
 
-use super::node::{YamlMap, YamlNode, YamlValue};
 use super::problem::Problems;
+use super::yaml_node::{YamlMap, YamlNode, YamlValue};
 
 /// Returns the service in an entry such as `files:ro`, and `true` if the mounts are read-only.
 pub fn parse(entry: &str) -> (&str, bool) {

@@ -8,7 +8,7 @@ use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::{Location, Spanned, Tagged};
 
-use super::node::{OnMerge, SourcePosition, YamlMap, YamlNode, YamlValue};
+use super::yaml_node::{OnMerge, SourcePosition, YamlMap, YamlNode, YamlValue};
 
 /// Maximum size of a Compose file in bytes.
 pub const FILE_BYTES_MAX: usize = 1024 * 1024;

@@ -12,7 +12,7 @@
 //! - leave messages and other facts (`facts`).
 //!
 //! This file contains the input and output. `react` processes notifications of foca and new facts, and `due` contains
-//! the timers. Not here: the task that calls all this (`shell`), and the list of changes (`roster`).
+//! the timers. Not here: the task that calls all this (`handle`), and the list of changes (`roster`).
 
 mod direct_packets;
 mod due;

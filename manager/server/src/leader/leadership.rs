@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use control::machine::ControlSettings;
+use control::control_loop::ControlSettings;
 use control::topic::SessionEvent;
 use effects::{EffectHost, EffectRunner};
 use gossip::GossipHandle;

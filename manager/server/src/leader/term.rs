@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use control::ControlTopic;
-use control::machine::{ControlMachine, ControlSettings};
+use control::control_loop::{ControlMachine, ControlSettings};
 use control::topic::{ControlDecision, ControlEvent, ControlView, SessionEvent};
 use effects::EffectRunner;
 use futures_util::stream::{self, StreamExt};

@@ -7,7 +7,7 @@ use super::{StackContext, mounts, payloads, resources, security};
 use crate::parse::shell_words::ShellWords;
 use crate::parse::{device, image, service_value, ulimit};
 use crate::service_spec::capabilities::update_capabilities;
-use crate::stack::node::YamlNode;
+use crate::stack::yaml_node::YamlNode;
 
 pub fn spec(stack: &StackContext<'_>, service: StackValue<'_>, image: String) -> ContainerSpec {
     let mut container = ContainerSpec {

@@ -34,7 +34,7 @@ use anyhow::anyhow;
 use model::engine_api::stack::StackDeployRequest;
 use model::object::stack::STACK_LABEL;
 
-use super::node::{YamlNode, YamlValue};
+use super::yaml_node::{YamlNode, YamlValue};
 use super::{ExternalObjects, LoadedStack, Project, StackFileError, Variables};
 pub use build::ImageBuild;
 pub(super) use networks::NODE_NETWORKS;

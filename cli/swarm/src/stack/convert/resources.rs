@@ -6,7 +6,7 @@ use model::engine_api::task::{DiscreteResource, GenericResource, Limits, Reserva
 
 use super::value::StackValue;
 use crate::parse::{cpus, device, service_value};
-use crate::stack::node::YamlNode;
+use crate::stack::yaml_node::YamlNode;
 
 pub fn resources(service: StackValue<'_>) -> Resources {
     let resources = service.section("deploy").section("resources");

@@ -13,8 +13,8 @@ use anyhow::anyhow;
 use crate::parse::duration::Nanoseconds;
 use crate::parse::{number, size};
 use crate::stack::load::NOWHERE;
-use crate::stack::node::{SourcePosition, YamlNode, YamlValue};
 use crate::stack::problem::Problems;
+use crate::stack::yaml_node::{SourcePosition, YamlNode, YamlValue};
 
 /// A value in the Compose file, usually a mapping. If the file does not contain the value, it is treated like an empty
 /// mapping.
