@@ -4,6 +4,7 @@
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use control::topic::AdminProgramError;
@@ -24,7 +25,7 @@ pub async fn run(path: &str, arguments: &[&str], time_max: Duration) -> Result<(
         Ok(Some(status)) if status.success() => Ok(()),
         Ok(Some(status)) => Err(status.code().map_or(AdminProgramError::Killed, AdminProgramError::Exited)),
         Ok(None) => Err(AdminProgramError::TimedOut(time_max)),
-        Err(error) => Err(AdminProgramError::Run(error.to_string())),
+        Err(error) => Err(AdminProgramError::Run(Arc::new(error))),
     }
 }
 
@@ -52,6 +53,7 @@ impl Drop for RunningAdminProgram {
 
 #[cfg(test)]
 mod tests {
+    use model::error_chain::Report;
     use tokio::io::AsyncReadExt;
 
     use super::*;
@@ -60,18 +62,22 @@ mod tests {
 
     #[tokio::test]
     async fn each_failure_has_its_error() {
-        use AdminProgramError::*;
         let short = Duration::from_millis(10);
         #[rustfmt::skip]
         let cases = [ // program, script, time limit, expected result
             ("/bin/sh",  "test -z \"$HOME$CARGO\"", LONG,  Ok(())),
-            ("/bin/sh",  "exit 3",                  LONG,  Err(Exited(3))),
-            ("/bin/sh",  "kill -9 $$",              LONG,  Err(Killed)),
-            ("/bin/sh",  "sleep 600",               short, Err(TimedOut(short))),
-            ("/missing", "",                        LONG,  Err(Run("No such file or directory (os error 2)".into()))),
+            ("/bin/sh",  "exit 3",                  LONG,  Err("the program has exited with code 3")),
+            ("/bin/sh",  "kill -9 $$",              LONG,  Err("the program was killed by a signal")),
+            ("/bin/sh",  "sleep 600",               short, Err("the program has not ended within 0 s")),
+            ("/missing", "",                        LONG,  Err("cannot run the program on the leader: No such file or directory (os error 2)")),
         ];
         for (path, script, time_max, expected) in cases {
-            assert_eq!(run(path, &["-c", script], time_max).await, expected, "{script}");
+            let result = run(path, &["-c", script], time_max).await;
+            assert_eq!(
+                result.map_err(|error| Report(&error).to_string()),
+                expected.map_err(String::from),
+                "{script}"
+            );
         }
     }
 

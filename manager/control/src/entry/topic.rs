@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use model::backoff::Backoff;
 use model::engine_api::problem::Problem;
+use model::error_chain::Report;
 use model::limits::CONTROL_RETRY;
 use model::object::entry::{ClusterEntry, EntryCall};
 use model::object::{Cluster, NodeId};
@@ -128,7 +129,7 @@ impl EntryControl {
             Some((Ok(()), targets)) => EntryCall::Published(targets.clone()),
             Some((Err(error), _)) => {
                 let since = if let EntryCall::Failed { since, .. } = stored.call { since } else { now };
-                EntryCall::Failed { since, reason: error.to_string() }
+                EntryCall::Failed { since, reason: Report(error).to_string() }
             }
         }
     }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use model::engine_api::problem::Problem;
+use model::error_chain::Report;
 use model::object::maintenance::{Maintenance, MaintenanceAction, MaintenancePhase};
 use model::object::{MaintenanceId, NodeId};
 use model::random::Random;
@@ -123,7 +124,7 @@ impl MaintenanceControl {
             (None, MaintenanceAction::Replace(replacement)) => turn.advance(replacement),
             (Some(Ok(())), _) => turn.enter(MaintenancePhase::Recovering),
             (Some(Err(error)), _) => Maintenance {
-                obstacle: error.to_string(),
+                obstacle: Report(error).to_string(),
                 ..turn.enter(MaintenancePhase::ActionFailed { at: view.now })
             },
         };

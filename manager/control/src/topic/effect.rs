@@ -135,10 +135,10 @@ impl DeliveryError {
 }
 
 /// Why a program of the admin has not succeeded. A retry can always help, because the admin can repair the program.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum AdminProgramError {
-    #[error("cannot run the program on the leader: {0}")]
-    Run(String),
+    #[error("cannot run the program on the leader")]
+    Run(#[source] Arc<dyn Error + Send + Sync>),
     #[error("the program has exited with code {0}")]
     Exited(i32),
     #[error("the program was killed by a signal")]
