@@ -42,7 +42,7 @@ pub struct World {
     pub epoch: Timestamp,
     /// Deviation of the wall clocks of single managers.
     pub skew_ns: BTreeMap<NodeId, i64>,
-    /// Settings of future leaders. Each leader replaces `me`.
+    /// Settings of future leaders. The field `me` is overwritten with the manager that becomes the leader.
     pub settings: ControlSettings,
     pub latency: WriteLatency,
     pub faults: ProposalFaults,

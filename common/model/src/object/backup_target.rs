@@ -14,6 +14,16 @@ pub struct BackupTarget {
     pub keep_days: u32,
 }
 
+impl BackupTarget {
+    /// Returns the node that stores the backups, or `None` if they are stored outside the cluster.
+    pub fn node(&self) -> Option<NodeId> {
+        match self.location {
+            BackupLocation::Folder { node, .. } => Some(node),
+            BackupLocation::S3(_) => None,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupLocation {
     Folder { node: NodeId, path: String },

@@ -25,6 +25,7 @@ pub fn check_each<'a>(
     nodes: Vec<&'a Node>,
 ) -> impl Iterator<Item = (&'a Node, Result<(), NodeObstacle>)> {
     let of_cluster = LazyCell::new(|| view.check_cluster());
+    let of_entry = LazyCell::new(|| view.check_entry_settled());
     let mut forecasts = 0;
     let mut check = move |node| {
         view.check_node(node)?;
@@ -32,6 +33,7 @@ pub fn check_each<'a>(
         view.check_interruptible(node)?;
         Result::clone(&of_cluster)?;
         view.check_entry_can_leave(node)?;
+        Result::clone(&of_entry)?;
         forecasts += 1;
         if forecasts <= FORECASTS_MAX { view.check_room(node) } else { Err(NodeObstacle::Queued) }
     };

@@ -53,7 +53,7 @@ impl NodeAction for NodeReplacement {
                 }
                 None
             }
-            // Another call would erase a machine that has tasks again.
+            // The new machine can have tasks already, so the admin's program must not run again and erase it.
             Acting | ActionFailed { .. }
                 if self.check_recovered(turn).is_ok() || has_joined_again(tables, self) =>
             {
@@ -146,11 +146,7 @@ fn age_max(tables: &Tables) -> Option<Duration> {
 fn check_call(view: &MaintenanceView<'_>, node: &Node) -> Result<(), NodeObstacle> {
     check_erasable(view.tables, node)?;
     view.check_drained(node)?;
-    if view
-        .tables
-        .cluster()
-        .is_some_and(|cluster| cluster.entry.is_configured() && cluster.entry.holder == Some(node.id))
-    {
+    if view.holds_entry(node) {
         return Err(NodeObstacle::LastEntry);
     }
     let age_max = view.tables.cluster().and_then(|cluster| cluster.spec.labels.policy().node_age.max);

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::engine_api::problem::ServiceState;
+use model::object::backup_target::BackupTarget;
 use model::object::lifecycle::RestartCondition;
 use model::object::maintenance::{Maintenance, MaintenancePhase};
-use model::object::volume_job::VolumeJobKind;
+use model::object::volume_job::{VolumeJob, VolumeJobKind};
 use model::object::{
     LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, NodeStateReason, ServiceId, Task,
     TaskSlot,
@@ -120,7 +121,7 @@ impl MaintenanceView<'_> {
 
     /// Checks that a drain would interrupt no work that cannot be resumed.
     pub fn check_interruptible(&self, node: &Node) -> Result<(), NodeObstacle> {
-        if active_jobs(self.tables).any(|job| job.kind != VolumeJobKind::Standby) {
+        if active_jobs(self.tables).any(|job| self.may_need_node(job, node.id)) {
             return Err(NodeObstacle::VolumeJob);
         }
         self.check_tasks_ended(node, |task| task.job_iteration.is_some())?;
@@ -135,6 +136,18 @@ impl MaintenanceView<'_> {
         Ok(())
     }
 
+    fn may_need_node(&self, job: &VolumeJob, node: NodeId) -> bool {
+        match &job.kind {
+            VolumeJobKind::Standby => false,
+            // Operators choose the commands of backups, so a backup can run forever. It must not delay other nodes.
+            VolumeJobKind::Backup { target, .. } => {
+                let target = self.tables.cluster().and_then(|cluster| cluster.backup_targets.get(target));
+                job.target == node || target.and_then(BackupTarget::node) == Some(node)
+            }
+            VolumeJobKind::Move | VolumeJobKind::Clone { .. } | VolumeJobKind::Restore(_) => true,
+        }
+    }
+
     pub fn check_tasks_ended(
         &self,
         node: &Node,
@@ -146,7 +159,7 @@ impl MaintenanceView<'_> {
 
     /// Checks that another node would take over the entry if this node were drained.
     pub fn check_entry_can_leave(&self, node: &Node) -> Result<(), NodeObstacle> {
-        if self.tables.cluster().is_none_or(|cluster| !cluster.entry.is_configured()) {
+        if !self.holds_entry(node) {
             return Ok(());
         }
         let mut drained = node.clone();
@@ -156,14 +169,21 @@ impl MaintenanceView<'_> {
         if entry::decide(&tables, None, self.now).holder == Some(node.id) {
             return Err(NodeObstacle::LastEntry);
         }
+        Ok(())
+    }
+
+    pub(super) fn holds_entry(&self, node: &Node) -> bool {
+        let entry = self.tables.cluster().map(|cluster| &cluster.entry);
+        entry.is_some_and(|entry| entry.is_configured() && entry.holder == Some(node.id))
+    }
+
+    pub fn check_entry_settled(&self) -> Result<(), NodeObstacle> {
         if entry::is_settled(self.tables, self.now) { Ok(()) } else { Err(NodeObstacle::Entry) }
     }
 
     /// Checks that clients no longer use a drained node. `waited` is the time since the drain was published.
     pub fn check_clients_left(&self, waited: Duration) -> Result<(), NodeObstacle> {
-        if !entry::is_settled(self.tables, self.now) {
-            return Err(NodeObstacle::Entry);
-        }
+        self.check_entry_settled()?;
         let has_observers = self.tables.cluster().is_some_and(|cluster| {
             cluster.entry.program.is_some() || !cluster.http.settings.trusted_proxies.is_empty()
         });
@@ -172,7 +192,7 @@ impl MaintenanceView<'_> {
 
     /// Checks that an upgrade may restart the daemon of a node. Its tasks keep running, so it needs no drain.
     ///
-    /// This check also precedes the undoing of an upgrade, so no fault that a bad version can cause may fail it forever.
+    /// A return to the previous version restarts daemons, too. The faults of a bad version must therefore not block restarts.
     pub fn check_daemon_restart(&self, node: &Node) -> Result<(), NodeObstacle> {
         use MaintenancePhase::{Acting, Draining, Stopping};
         // In its later phases, a replacement can wait for a user or for a broken service without a limit.

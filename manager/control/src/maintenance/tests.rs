@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use model::object::data_stamp::DataStamp;
 use model::object::maintenance::{Maintenance, MaintenanceAction, MaintenancePhase, NodeReplacement};
+use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
 use model::object::{
-    LocalData, MaintenanceId, Node, NodeAvailability, NodeId, NodeRole, VolumeCopy, VolumeCopyId,
+    LocalData, MaintenanceId, Node, NodeAvailability, NodeId, NodeRole, VolumeCopy, VolumeCopyId, VolumeJobId,
 };
+use model::policy::backup::BackupMode;
 use model::policy::node_age::{MAX_AGE_LABEL, REPLACE_PROGRAM_LABEL};
 use model::random::SeededRandom;
 
@@ -33,6 +35,28 @@ fn cluster(managers: u128, facts: &str) -> TestView {
                     cluster.entry.program = Some("/entry".into());
                     cluster.entry.holder = Some(NodeId(id));
                 })
+            }
+            "backup" => {
+                let kind =
+                    VolumeJobKind::Backup { target: "s3".into(), mode: BackupMode::Stop, is_scheduled: true };
+                let copy = VolumeCopy::new(VolumeCopyId(id), LocalData::Volume("db".into()), NodeId(id));
+                let job = VolumeJob {
+                    id: VolumeJobId(1),
+                    meta: Default::default(),
+                    copies: vec![copy.id],
+                    kind,
+                    target: copy.node,
+                    phase: VolumeJobPhase::Copying,
+                    since: NOW,
+                    attempts: 1,
+                    sent_bytes: 0,
+                    total_bytes: 0,
+                    generation: 0,
+                    output: String::new(),
+                    undoes: None,
+                };
+                view.tables.set(copy.id, Some(Arc::new(VolumeCopy { job: Some(job.id), ..copy })));
+                view.tables.set(job.id, Some(Arc::new(job)));
             }
             "data" | "standby" => {
                 let copy = VolumeCopy::new(VolumeCopyId(id), LocalData::Volume("db".into()), NodeId(id));
@@ -86,6 +110,7 @@ fn node_stays_if_the_quorum_or_data_depends_on_it() {
         (1, "data:4 standby:3",           4, data()),
         (1, "data:4 standby:3",           3, Ok(())),
         (1, "data:4 standby:3 removed:4", 3, data()),
+        (1, "backup:4",                   3, Ok(())),
         (1, "stamp:4",                    4, data()),
         (1, "entry:4 target:4",           4, Err(LastEntry)),
         (1, "entry:4 target:4 target:3",  4, Err(Entry)), // the program has not published the targets
