@@ -27,7 +27,7 @@ type ApiListener = (TcpListener, BackgroundTasks);
 pub enum ApiPortSource {
     /// The port of `--api-addr`, which overrides the cluster's setting.
     Fixed(u16),
-    /// The cluster's setting. The channel leads to `serve`.
+    /// The API port follows the cluster's setting. The channel passes each new listener to `serve`.
     Cluster(mpsc::Sender<ApiListener>),
 }
 
@@ -79,7 +79,7 @@ async fn keep_open(running: &RunningNode, port: u16, listeners: &mpsc::Sender<Ap
             Err(error) => {
                 let advice = "Free the port, or choose another port with `swarm update --api-port`";
                 report(running, Some(format!("the API {}. {advice}", Report(&error))));
-                // A rule for this port would expose the other program.
+                // Close the API port in the firewall, because an open port would expose the program that occupies it.
                 let _ = set_firewall(running, None).await; // the next attempt repeats this
                 tokio::time::sleep(LISTEN_RETRY_PERIOD).await;
             }
@@ -100,7 +100,8 @@ async fn listen(running: &RunningNode, port: u16) -> Result<TcpListener, PortUna
 }
 
 async fn set_firewall(running: &RunningNode, port: Option<u16>) -> anyhow::Result<()> {
-    // A change continues when its future is dropped, and must end before the next change starts.
+    // Serializes firewall changes. A change continues when its future is dropped, and must end before
+    // the next one starts.
     static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     if running.setup.installation.is_none() {
         return Ok(());

@@ -33,7 +33,7 @@ fn node(state_dir: &Path) -> Option<NodeId> {
 pub fn keep_node_id(state_dir: &Path) -> Option<NodeId> {
     let file = state_dir.join(FORMER_NODE);
     if let Some(node) = node(state_dir) {
-        // A full disk must not prevent the uninstall.
+        // Ignore a failure to save the node ID, because a full disk must not prevent the uninstall.
         let _ = system::disk::save(&file, FORMER_NODE, 1, node.to_string().as_bytes());
         return Some(node);
     }

@@ -127,7 +127,8 @@ fn changes_for_restored_cluster(
         cluster.restored_by = record.raft_id;
         changes.push(ProposedChange::Cluster(ObjectWrite::update(cluster)));
     }
-    // A machine may have been replaced since the backup, and must not be erased again.
+    // Drop the reboots and node replacements that the backup contains. A machine may have been replaced since the
+    // backup, and must not be erased again.
     for old in tables.maintenances.iter() {
         changes
             .push(ProposedChange::Maintenance(ObjectWrite::Remove { id: old.id, read_at: old.meta.version }));

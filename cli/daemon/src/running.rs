@@ -386,7 +386,7 @@ impl RunningNode {
             .clone()
             .map(|text| NodeProblem { kind: NodeProblemKind::ApiPort, text });
         let disks = disk_space::problems(self.storage.folders(), &self.about.borrow().description.problems);
-        // Without root privileges, the programs would not help.
+        // Report missing network programs only if the daemon runs as root, because it cannot use them otherwise.
         let programs = agent::mesh::missing_network_programs(&std::env::var_os("PATH").unwrap_or_default())
             .filter(|_| nix::unistd::geteuid().is_root());
         engine

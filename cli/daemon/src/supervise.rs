@@ -227,7 +227,8 @@ async fn apply_membership(
         file.liveness = wanted.liveness;
     })?;
     if level > level_before {
-        // The node reports the level only after it is on disk. Tasks that need it therefore never meet an older program.
+        // The node reports a new feature level only after storing it on disk, so that tasks that need the level never
+        // run under an older daemon.
         info!(%level, "feature level raised");
         running.describe();
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ports::NODE_PORT;
 
-/// The kernel of the oldest distributions that have glibc 2.28.
+/// Minimum Linux version: the kernel of the oldest distributions that have glibc 2.28.
 const KERNEL_MIN: [u32; 2] = [4, 18];
 const FREE_MIB_MIN: u128 = 1024;
 
@@ -31,7 +31,7 @@ pub struct MachineFacts {
 pub enum AddressKind {
     /// An address or an interface of this machine.
     Own,
-    /// For example, the address of a NAT router.
+    /// An address that does not belong to this machine, such as the address of a NAT router.
     Foreign,
     Unusable,
 }
@@ -45,7 +45,7 @@ pub struct MachineReport {
     /// What the installation would change in addition to Swarm's own files.
     pub changes: Vec<String>,
     pub version: String,
-    /// Empty if the machine is in no cluster.
+    /// Node ID of the machine, or empty if the machine is in no cluster.
     pub node_id: String,
     pub is_manager: bool,
     /// The address from which the machine reaches the managers.

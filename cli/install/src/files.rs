@@ -28,7 +28,7 @@ pub fn replace_all(list: &Path, files: &[InstalledFile]) -> anyhow::Result<()> {
     let mut recorded = BTreeSet::from_iter(machine::read_lines(list)?);
     let paths = files.iter().map(|file| file.path.as_path()).chain(new_folders.iter().copied());
     recorded.extend(paths.map(|path| path.display().to_string()));
-    // The list comes first, so that an interruption leaves no unknown file.
+    // Record the paths before creating the files, so that an interrupted installation leaves no unrecorded file.
     let text: String = recorded.iter().map(|path| format!("{path}\n")).collect();
     machine::replace_file(list, text.as_bytes(), 0o600)?;
     for folder in new_folders {

@@ -19,7 +19,7 @@ const BRIDGE_ZONES: [&str; 3] = ["docker", "libvirt", "nm-shared"];
 /// it may permit a port for some addresses only.
 pub fn closed_ports() -> Option<(&'static str, Vec<&'static str>)> {
     let mut ports = PORTS.to_vec();
-    // An open port would expose the other program.
+    // Skip web ports on which another program listens, because opening them would expose that program.
     for taken in crate::ports::taken_web_ports() {
         ports.retain(|port| *port != format!("{taken}/tcp"));
     }
@@ -38,7 +38,8 @@ fn without_rule(mut ports: Vec<&str>) -> Option<(&'static str, Vec<&str>)> {
         let service =
             |name: &str| output(&[FIREWALLD, "--permanent", "--info-service", name]).unwrap_or_default();
         let ranges: Vec<_> = zones.iter().flat_map(|zone| ranges_of_zone(zone, service)).collect();
-        // An interrupted installation can have opened a port only until the next reload.
+        // Ports that Swarm has opened count as having no rule, because an interrupted installation can have opened them
+        // only until firewalld reloads.
         let opened = machine::read_lines(&record()).unwrap_or_default();
         let is_half_open = |port: &str| {
             opened.contains(&format!("{FIREWALLD} {port}")) && run(&[FIREWALLD, "--query-port", port]).is_ok()

@@ -21,7 +21,7 @@ impl InstallationLock {
             system::disk::create_private_dir(Path::new(RECORDS)).ok()?;
             let folder = File::open(RECORDS).ok()?;
             folder.lock().ok()?;
-            // The previous command may have removed the folder.
+            // Check that the locked folder still exists, because the previous holder of the lock may have removed it.
             let locked = folder.metadata().ok()?.ino();
             if fs::metadata(RECORDS).is_ok_and(|current| current.ino() == locked) {
                 return Some(Self { _folder: folder });

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 
 /// The search path of systemd. `sudo` and `ssh` can omit some of these folders.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// Sufficient for installing Docker over a slow connection.
+/// Timeout of an external command. Sufficient for installing Docker over a slow connection.
 const RUN_TIME_MAX: &str = "10m";
 /// Exit code of `timeout` if the time has expired.
 const TIMED_OUT: i32 = 124;

@@ -35,7 +35,7 @@ pub fn install_missing() -> anyhow::Result<()> {
     let remedy = || format!("cannot install {}. Install them yourself", packages.join(", "));
     let install: &[&str] = if has_program("apt-get") {
         run(&["apt-get", "update"]).with_context(remedy)?;
-        // New servers often install updates after their first boot.
+        // Wait for the lock of dpkg, because new servers often install updates after their first boot.
         &["apt-get", "--option", "DPkg::Lock::Timeout=300", "install", "--yes", "--no-remove"]
     } else {
         &["dnf", "install", "--assumeyes"]

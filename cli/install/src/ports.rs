@@ -11,7 +11,7 @@ const ATTEMPT_WAIT: Duration = Duration::from_secs(1);
 const PEERS_AT_ONCE_MAX: usize = 64;
 /// Start of a QUIC packet with a reserved version, to which every server responds with its versions (RFC 9000, section 6).
 const PROBE_HEADER: &[u8] = b"\xc0\x1a\x2a\x3a\x4a\x08swarm-to\x08swarm-me";
-/// QUIC servers ignore shorter first packets.
+/// Size of a probe packet. QUIC servers ignore initial packets that are shorter.
 const PROBE_BYTES: usize = 1200;
 
 pub fn is_taken() -> bool {

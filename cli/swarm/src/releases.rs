@@ -43,7 +43,8 @@ impl Releases {
     pub async fn file(&mut self, version: &Version, suffix: &str) -> anyhow::Result<Bytes> {
         let name = release::file_name(version, suffix);
         if !self.downloaded.contains_key(&name) {
-            // A node has chosen the suffix, so only a listed name may become part of a URL.
+            // Check that the release list contains `name` before using it in a URL, because `suffix` is
+            // untrusted input from a node.
             self.list.checksum(&name)?;
             let content = download(&name, RELEASE_FILE_BYTES_MAX).await?;
             self.list.check(&name, &content)?;

@@ -40,7 +40,7 @@ pub enum ParseSelectorError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LabelCondition {
     key: String,
-    /// `None` accepts any value.
+    /// The label values that match the condition. `None` matches any value.
     values: Option<Vec<String>>,
     /// A negated condition is also met by an object without the label.
     is_negated: bool,

@@ -144,7 +144,8 @@ impl Body for ResponseBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        // The body returns the errors of the connection, and the data that has arrived before its end.
+        // Drive the connection, but ignore its result: `self.body` returns both the connection's errors and the
+        // remaining data.
         let _ = self.connection.poll_unpin(context);
         Pin::new(&mut self.body).poll_frame(context)
     }

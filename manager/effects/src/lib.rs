@@ -37,7 +37,7 @@ const EVENTS_MAX: usize = 64;
 const REQUESTS_MAX: usize = 32;
 /// Maximum time of the program that replaces a node. It is then killed, and counts as failed.
 const REPLACE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
-/// The same for the entry program.
+/// Maximum run time of the program that publishes the entry nodes. It is then killed, and counts as failed.
 const ENTRY_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// The effects of one term.

@@ -146,7 +146,8 @@ impl StoredObject for Maintenance {
     ) -> Result<(), Rejection> {
         let Some(after) = after else { return Ok(()) };
         let mut others = tables.maintenances.iter().filter(|other| other.id != id);
-        // A user and the leader can begin at the same time, and would take two nodes away.
+        // Reject concurrent maintenances: a user and the leader could each start one, and take two nodes
+        // out of service.
         if others.any(|other| {
             other.is_reboot() == after.is_reboot() || other.current().and(after.current()).is_some()
         }) {

@@ -177,7 +177,7 @@ impl Tables {
 
     /// Returns the copies of the anonymous volumes of all slots of a service.
     pub fn anonymous_copies_of(&self, service: &str) -> impl Iterator<Item = &Arc<VolumeCopy>> {
-        // A colon follows the digits in ASCII.
+        // The range from `service.0` to `service.:` covers all slot numbers, because `:` follows `9` in ASCII.
         let bounds = || ['0', ':'].map(|end| LocalData::Anonymous(format!("{service}.{end}")));
         let bounds = (!self.volume_copies.is_empty()).then(bounds);
         let ids = bounds.into_iter().flat_map(|[first, last]| self.indexes.copies_between(first, last));

@@ -101,7 +101,7 @@ impl S3Client {
     }
 
     pub async fn upload(&self, name: &BackupName) -> Result<S3Upload<'_>, S3Error> {
-        // The credentials may not permit this, which must not prevent a backup.
+        // Ignore errors, because a backup must also work with credentials that may not abort abandoned uploads.
         let _ = self.abort_abandoned(name).await;
         let name = name.to_string();
         let started = self.text(self.object(Method::Post, &name, vec![("uploads", String::new())])).await?;

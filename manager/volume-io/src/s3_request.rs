@@ -126,7 +126,7 @@ impl S3Server {
         let Some(error) = elements(&text, "Error").next().or((!status.is_success()).then_some("")) else {
             return Ok(response);
         };
-        // The message is left out, because it can quote the credentials.
+        // Show only the code of an S3 error, because its message can quote the credentials.
         let code = elements(error, "Code").find(|code| self.can_show(code)).unwrap_or_default().into();
         Err(S3Error::Rejected { host, status, code })
     }

@@ -38,7 +38,7 @@ pub struct FailingTasks(BTreeMap<TaskId, Vec<FailureHistory>>);
 pub struct TaskAttempt {
     pub way: MeshRoute,
     pub task: TaskId,
-    /// The kind of failure that this attempt can show.
+    /// The cause to report if failures of attempts like this one exclude the task from load balancing.
     pub cause: ExclusionCause,
     pub has_failed: bool,
 }
@@ -51,7 +51,7 @@ struct FailureHistory {
     /// One bit for each attempt, which is set for a failure. The lowest bit is the newest attempt.
     results: u64,
     pauses: Backoff,
-    /// Stays set after this time, until the task is tried again.
+    /// End of the task's exclusion from load balancing. Stays set after that time, until the task is tried again.
     excluded_until: Option<Monotonic>,
 }
 

@@ -106,7 +106,8 @@ pub fn main(
         runtime.worker_threads(settings.threads);
     }
     let daemon = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    // The daemon must notice when this process closes the socket.
+    // Replace standard input, which duplicates the socket to the daemon, so that the daemon notices when
+    // the socket closes.
     nix::unistd::dup2_stdin(File::open("/dev/null")?)?;
     confine_process();
     runtime.enable_all().build()?.block_on(async {
@@ -149,7 +150,7 @@ fn unprivileged_users() -> impl Iterator<Item = (Uid, Gid)> {
 
 fn drop_privileges() -> io::Result<()> {
     if geteuid().is_root() {
-        // In a container, not all numbers exist.
+        // Try several users, because not all user and group IDs exist inside a container.
         let switch = |(user, group)| setgroups(&[]).and_then(|()| setgid(group)).and_then(|()| setuid(user));
         if !unprivileged_users().any(|user| switch(user).is_ok()) {
             return Err(io::Error::other("cannot switch to an unprivileged user"));

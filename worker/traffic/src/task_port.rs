@@ -154,7 +154,8 @@ async fn connect_to(
         if port.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(failed)?;
     socket.set_keepalive(true).map_err(failed)?;
     if let Some(source) = source.filter(|_| port.address.is_ipv4()) {
-        // The kernel then selects the port in `connect`, and can use it for several destinations.
+        // Makes the kernel select the source port in `connect` instead of `bind`, so that one port can
+        // serve several destinations.
         let _ = setsockopt(&socket, sockopt::IpBindAddressNoPort, &true);
         let _ = socket.bind((source, 0).into()); // without the alias, the task sees the address of its node
     }

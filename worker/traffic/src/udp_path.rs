@@ -19,7 +19,7 @@ use tokio::net::UdpSocket;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DatagramPath {
     pub client: SocketAddr,
-    /// `None` lets the kernel select the address.
+    /// Local address that the client has sent to, and the source of replies. `None` lets the kernel select it.
     local: Option<IpAddr>,
 }
 

@@ -24,7 +24,8 @@ impl RunningNode {
         let running = Arc::downgrade(self);
         self.tasks.spawn_until_stopped(async move {
             loop {
-                // The managers place new tasks according to the list, so known changes are reported at once.
+                // Wake up early if a volume changes, because the managers place new tasks according to
+                // this node's list of volumes.
                 let _ = timeout(INVENTORY_PERIOD, volumes.inventory_changes.notified()).await;
                 let Some(inventory) = volumes.inventory().await else { continue };
                 let Some(running) = running.upgrade() else { return };

@@ -11,7 +11,7 @@ use crate::layout::InstallMethod;
 #[serde(default)]
 pub struct UpgradeRecord {
     pub switch: Option<ProgramSwitch>,
-    /// The supervisor cannot detect the method while a package is partly installed.
+    /// How Swarm was installed. The upgrade supervisor cannot detect the method while a package is partly installed.
     pub method: Option<InstallMethod>,
     pub previous: Option<KeptProgram>,
 }
@@ -21,7 +21,8 @@ pub struct UpgradeRecord {
 pub struct KeptProgram {
     pub version: String,
     pub level_max: FeatureLevel,
-    /// The record is outdated if a user has installed another version than this one.
+    /// The version that replaced the kept program. This record is outdated if a user has since installed
+    /// another version.
     pub replaced_by: String,
 }
 

@@ -47,7 +47,7 @@ pub fn supervise() -> anyhow::Result<()> {
 
 fn start(method: InstallMethod, version: &str) -> anyhow::Result<()> {
     let file = stored_file(method, version).display().to_string();
-    // The variable prevents that the script of a package restarts the daemon, too.
+    // `SWARM_NO_RESTART` keeps the install script of the package from restarting the daemon as well.
     let no_restart = "SWARM_NO_RESTART=1";
     match method {
         InstallMethod::Archive => run(&[&file, "machine", "install", "--no-restart"]),
@@ -56,7 +56,7 @@ fn start(method: InstallMethod, version: &str) -> anyhow::Result<()> {
             run(&["env", no_restart, "rpm", "--upgrade", "--oldpackage", "--replacepkgs", &file])
         }
     }?;
-    // Package managers can be configured not to sync.
+    // Flush the installed program to disk, because package managers can be configured not to sync.
     run(&["sync", "--file-system", method.program()])?;
     layout::restart()?;
     machine::remove(Path::new(REPORT_FILE))
@@ -70,7 +70,7 @@ fn wait_until_ready(version: &str) -> anyhow::Result<()> {
             return Ok(());
         }
         if report == StartReport::Locked.text(version) {
-            // The daemon writes the report again, unless it has crashed.
+            // Delete the report to detect a crash: a daemon that still waits for `swarm unlock` writes it again.
             machine::remove(Path::new(REPORT_FILE))?;
             waited = Duration::ZERO;
         }

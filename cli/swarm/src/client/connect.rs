@@ -94,7 +94,8 @@ async fn select(client: &ApiClient, context: &ContextManagers) -> Result<DaemonE
                 return Ok(context.select(endpoint));
             }
             Ok(_) => fallback = fallback.or(Some(endpoint)),
-            // The command reports the reason itself, or needs no manager, such as `swarm unlock`.
+            // Use the only manager despite its error. The user's command then reports the error itself, or works
+            // without an active manager, as `swarm unlock` does.
             Err(ClientError::ErrorResponse { .. })
                 if endpoints.len() == 1 && !context.needs_cluster_id_from(endpoint) =>
             {

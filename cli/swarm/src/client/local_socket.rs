@@ -27,7 +27,7 @@ impl ApiClient {
     async fn forward(&self, mut local: UnixStream) {
         match self.connect().await {
             Ok(mut daemon) => {
-                // The other program reports a broken connection.
+                // Ignore errors, because the program that uses the local socket reports a broken connection itself.
                 let _ = tokio::io::copy_bidirectional(&mut local, &mut daemon).await;
             }
             Err(error) => note(&error.to_string()),

@@ -47,7 +47,8 @@ pub async fn run(
     let server = DashboardServer::start(client.clone(), cluster, options, role, args.port).await?;
     print_line(&format!("Dashboard: {}", server.address()))?;
     note("Press Ctrl-C to stop.");
-    // Only Linux shows which user has opened a connection, which the opening address needs.
+    // Open a browser only on Linux. The URL for the browser relies on checking which user has opened a connection,
+    // which only Linux shows.
     if !args.no_open && cfg!(target_os = "linux") {
         browser::open(&server.opening_address());
     }

@@ -135,7 +135,8 @@ pub async fn run_over_ssh(mut args: Args, address: SshAddress) -> anyhow::Result
     let machine = setup::prepare(std::slice::from_ref(&address), goal, args.yes, &progress).await?.remove(0);
     let client = machine.server.client();
     if machine.report.node_id.is_empty() {
-        // Many servers have several addresses, among which the daemon does not choose.
+        // Advertise the IP address of the SSH connection by default, because the daemon does not choose
+        // among several addresses.
         if let Some(ip) =
             machine.server.ssh_ip.filter(|ip| !ip.is_loopback() && args.place.advertise_addr.is_empty())
         {

@@ -64,7 +64,8 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Install { .. } | Command::Check { .. } | Command::OpenPorts | Command::ClosePorts => {
             InstallationLock::acquire()
         }
-        // The supervisor runs `Install`, which takes the lock.
+        // These commands run without the installation lock. `SuperviseUpgrade` runs `Install`, which
+        // takes the lock itself.
         Command::Respond { .. } | Command::Probe { .. } | Command::DialStdio | Command::SuperviseUpgrade => {
             None
         }
@@ -143,7 +144,7 @@ async fn settled_info() -> anyhow::Result<Value> {
 fn dial_stdio() -> anyhow::Result<()> {
     let daemon = UnixStream::connect(SYSTEM_SOCKET)
         .context("the daemon does not respond. Check it with `systemctl status swarm`")?;
-    // `Stdout` would hold back incomplete lines.
+    // Write to the file descriptor directly, because the line buffer of `Stdout` would hold back incomplete lines.
     let mut output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     output.write_all(START_LINE.as_bytes())?;
     let requests = daemon.try_clone()?;

@@ -54,7 +54,7 @@ impl AccessLine {
 
     pub fn client(&self) -> anyhow::Result<TlsClient> {
         let client = TlsClient::new(&self.ca, Some((&self.certificate, self.key.reveal())));
-        // The error of a PEM parser can quote parts of the key.
+        // Discard the original error, because a PEM parser can quote parts of the private key in it.
         client.map_err(|_| CommandFailure::usage("the access line has an invalid certificate or key").into())
     }
 }

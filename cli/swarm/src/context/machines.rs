@@ -14,7 +14,8 @@ const MANAGERS_MAX: usize = 16;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct KnownMachines {
-    /// Empty before the first response. A machine can move to another cluster, which must not receive the commands.
+    /// ID of the context's cluster, or empty before the first response. Keeps commands away from a machine that has
+    /// moved to another cluster.
     #[serde(rename = "ClusterID", skip_serializing_if = "String::is_empty")]
     pub cluster_id: String,
     /// The manager that has responded last comes first.
@@ -26,7 +27,7 @@ pub struct KnownMachines {
 #[serde(rename_all = "PascalCase", default)]
 pub struct KnownMachine {
     pub host: String,
-    /// Empty until the machine has responded.
+    /// Node ID of the machine, or empty until the machine has responded.
     #[serde(rename = "NodeID")]
     pub node_id: String,
     /// The address of a worker is only kept for its promotion.

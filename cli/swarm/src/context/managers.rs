@@ -67,7 +67,7 @@ impl ContextManagers {
 
     pub fn learn(&self, from: &DaemonEndpoint, list: &ManagerList) {
         let address = from.to_string().parse().expect("the endpoint was created from an address");
-        // Commands also work with a read-only context.
+        // Ignore a failure to save the list of managers, so that commands also work with a read-only context.
         let _ = self.update(|known| known.learn(&address, list));
     }
 

@@ -65,7 +65,7 @@ impl SshAddress {
         let options: &[&str] = if prompts == SshPrompts::Forbidden { &["-oBatchMode=yes"] } else { &[] };
         let mut child = self
             .command(options)?
-            // The user's shell may have another syntax.
+            // Run the script with `sh`, because the login shell of the remote user may have another syntax.
             .arg(format!("sh -c {}", quote(&format!("PATH=/usr/local/bin:$PATH; {script}"))))
             .stdin(OwnedFd::from(of_ssh))
             .stdout(Stdio::piped())
@@ -94,7 +94,8 @@ impl SshAddress {
     }
 
     fn command(&self, options: &[&str]) -> io::Result<Command> {
-        // The path of a socket must be short, which the temporary folder of macOS is not.
+        // Use `/tmp`, because the path of a Unix socket must be short, and the temporary folder of macOS
+        // has a long path.
         let folder = PathBuf::from(format!("/tmp/swarm-ssh-{}", nix::unistd::geteuid()));
         paths::ensure_private_dir(&folder)?;
         let mut command = Command::new("ssh");
@@ -141,7 +142,8 @@ impl FromStr for SshAddress {
 
     fn from_str(text: &str) -> Result<Self, DaemonAddressError> {
         let place = text.strip_prefix("ssh://").ok_or(DaemonAddressError::NotSsh)?;
-        // Docker needs the path, so contexts of Docker contain it.
+        // Accept the path of Swarm's socket after the host, because the SSH addresses in Docker contexts
+        // must contain it.
         let place = place.strip_suffix(SYSTEM_SOCKET).unwrap_or(place);
         let (user, place) = place.rsplit_once('@').map_or((None, place), |(user, place)| (Some(user), place));
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-._@".contains(letter);

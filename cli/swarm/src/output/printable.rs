@@ -13,7 +13,7 @@ use serde_json::Value;
 pub fn parse<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     let mut value = serde_json::from_slice(json)?;
     escape_all(&mut value);
-    // `from_value` would compile a second decoder for each type.
+    // Decode from bytes, because `serde_json::from_value` would add a second decoder for each type to the binary.
     serde_json::from_slice(&serde_json::to_vec(&value)?)
 }
 

@@ -155,7 +155,7 @@ pub fn result_lines(seen: &Explanation) -> Vec<ProgressLine> {
 /// Returns the most important reason why a service has not converged yet.
 pub fn wait_reason(seen: &Explanation) -> Option<String> {
     let cause = seen.verdict.causes.first().filter(|_| !seen.has_converged())?;
-    // Each healthy update passes through this state.
+    // During an update, a task that does not listen yet is normal, so it is not displayed as an error.
     let is_proving = cause.kind == "task-not-listening" && seen.verdict.state == ServiceState::Updating;
     Some(if is_proving {
         "waiting until the new version responds".into()

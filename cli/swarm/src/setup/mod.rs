@@ -28,7 +28,7 @@ use crate::progress::show::{ProgressDisplay, ProgressLine};
 use crate::prompt;
 use server::Server;
 
-/// Certificates and scheduled jobs need similar clocks.
+/// Maximum tolerated clock difference. Certificates and scheduled jobs need similar clocks on all machines.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
@@ -97,7 +97,7 @@ pub async fn uninstall(address: &SshAddress, force: bool) -> anyhow::Result<Stri
 }
 
 async fn remove_copies(machines: &[CheckedServer]) {
-    // If this fails, the next attempt or `swarm uninstall` removes the copy.
+    // Delete the uploaded setup program. If the deletion fails, the next setup or `swarm uninstall` removes the file.
     let script = format!("rm -f {SETUP_PROGRAM}");
     join_all(machines.iter().map(|machine| machine.server.run(&script, &[]))).await;
 }

@@ -31,7 +31,7 @@ pub async fn check(new: &[&CheckedServer], cluster: &ExistingCluster) -> anyhow:
         let script = announced(&format!("exec swarm {}", probe_arguments(&of_new)));
         closed.push((manager, manager.start(&script, SshPrompts::Forbidden).await?.finish().await?));
     }
-    // The daemons need the port.
+    // Stop the processes that respond to the network probes, because the daemons will listen on the same port.
     try_join_all(responders.into_iter().map(|(_, responder)| responder.finish())).await?;
     let mut problems = String::new();
     for (from, ports) in closed {

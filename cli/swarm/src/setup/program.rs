@@ -12,7 +12,7 @@ use crate::releases::Releases;
 
 struct ProgramSource {
     content: Bytes,
-    /// Reads `content`, and prints the program.
+    /// Shell command that reads `content` from standard input, and writes the `swarm` binary to standard output.
     unpack: &'static str,
 }
 

@@ -25,7 +25,7 @@ const EXAMINE: &str = "date +%s; uname -s; uname -m; id -u; \
 
 pub struct Server {
     pub address: SshAddress,
-    /// The kernel's name, such as `x86_64`.
+    /// CPU architecture as the kernel names it, such as `x86_64`.
     pub architecture: String,
     /// The address at which the machine has accepted the SSH connection.
     pub ssh_ip: Option<IpAddr>,

@@ -69,7 +69,8 @@ impl Project {
                         "contains the file of the {kind} {name}. If {writer} changes it, {service} keeps the old value. \
                          Create the file before the deployment and add `:ro`, or mount the folder instead of the {kind}"
                     );
-                    // Many services mount the whole project, only for its code.
+                    // A mount of the whole project (`.`) only causes a warning, because many services
+                    // mount it just for the code.
                     if *kind == "secret" && path.shown != "." && starts_after(request, service, writer) {
                         self.error(path, &text);
                     } else {

@@ -206,7 +206,7 @@ impl<'a> Loader<'a> {
             self.import(&mut merged, included, entry.at);
         }
         including.pop();
-        // The file changes the objects that it includes, like a later file on the command line.
+        // A Compose file overrides the objects from its `include` section, like a later file on the command line.
         merge::merge(&mut merged, file, keys::FILE);
         Some(merged)
     }

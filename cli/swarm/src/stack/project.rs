@@ -214,7 +214,8 @@ impl Project {
     }
 
     pub(super) fn path(&self, source: &str) -> ProjectPath {
-        // In the root folder, every path of the nodes would belong to the project. Only nodes can expand templates.
+        // No path counts as part of a project in `/`, which would contain every path of the nodes. Neither does a path
+        // with a template, which only nodes can expand.
         let is_project = self.folder.parent().is_some() && !source.contains("{{");
         let shown = match Path::new(source).strip_prefix(&self.folder).ok().filter(|_| is_project) {
             Some(relative) => format!("./{}", relative.display()).trim_end_matches('/').to_owned(),
@@ -264,7 +265,8 @@ impl ProjectPath {
     /// them declares a volume at a writable mount point, and otherwise code.
     pub fn choice(&self, deployed: &DeployedStack, content: LocalContent) -> Option<MountChoice> {
         let is_shared_folder = self.is_shared && !content.is_file();
-        // Services cannot share project files. The manager refuses the change to a volume if tasks have changed the files.
+        // Keep the deployed choice, unless a folder of project files is now shared between services and so needs a
+        // volume. The manager refuses the change to a volume if tasks have changed the files.
         let earlier =
             deployed.choice(self).filter(|choice| *choice != MountChoice::Files || !is_shared_folder);
         let is_writable = self.users.iter().any(|(_, mount)| !mount.read_only);

@@ -28,7 +28,7 @@ pub struct ChosenPath {
 #[derive(Clone, Debug)]
 pub struct OuterMount {
     pub service: String,
-    /// Source of the folder.
+    /// Source path of the mounted outer folder.
     pub folder: String,
     pub is_global: bool,
     /// A bind mount of the path at the location where the service sees it.
@@ -130,7 +130,8 @@ impl Project {
             let host_path = |outer: &OuterMount| {
                 earlier.iter().find(|other| other.path.source == outer.folder && other.choice == Host)
             };
-            // The node already has the files, for example after `stack import`.
+            // A shared path inside a project folder that is mounted from the node, as after
+            // `stack import`, also comes from the node.
             let mut hosts = current.path.outer_mounts.iter().filter_map(host_path);
             let is_undecided = current.path.labelled.is_none() && deployed.choice(&current.path).is_none();
             if current.path.is_shared && is_undecided && hosts.any(|host| host.path.is_in_project()) {
@@ -141,7 +142,8 @@ impl Project {
             if current.choice != Files && current.content != LocalContent::Special {
                 in_others.into_iter().for_each(|outer| add_mount(request, outer));
             } else if current.content.is_file() && current.path.is_shared && current.path.labelled.is_none() {
-                // With a mount of its own, the node notices a change that the other services would miss.
+                // Mount a shared file separately inside each writable outer folder, so that the node notices when a
+                // task changes it. The other services would miss such a change.
                 in_others
                     .into_iter()
                     .filter(|outer| !outer.nested.read_only)

@@ -24,7 +24,7 @@ pub enum AccessRole {
     /// variables of services, tokens or keys.
     #[default]
     Viewer,
-    /// Can also deploy and change its stacks, and run commands in their tasks.
+    /// Has the rights of a viewer. Can also deploy and change its own stacks, and run commands in their tasks.
     Operator,
     /// Can do everything, including managing access to the cluster and using the Docker Engine of a node.
     Admin,

@@ -40,9 +40,9 @@ pub struct StampChange {
 /// What the cluster knows about the stamp of one copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpectedData {
-    /// `None` until the node has reported it, and if the node cannot store a stamp.
+    /// Expected `DataStamp::identity`. `None` until the node has reported a stamp, or if the node cannot store stamps.
     pub identity: Option<u64>,
-    /// Data with a lower generation lacks changes.
+    /// Minimum generation of the copy's stamp. Data with a lower generation is outdated.
     pub generation: u64,
     /// No copy has received a higher generation from this cluster. A copy that was retired up to this generation is
     /// current nevertheless, because its move has failed or a user has recovered it.
@@ -99,7 +99,8 @@ pub struct AssignedData {
 pub enum DataRequirement {
     /// The task may start with any data or without data, for example because it is a cache.
     Any,
-    /// The node must have this data. At the first use, this is the default value, which accepts existing data.
+    /// The data on the node must match the given stamp. Before the first use, the default value accepts
+    /// any existing data.
     Expected(ExpectedData),
     /// The data of the task is on another node, so the task must not start.
     Elsewhere,

@@ -38,7 +38,7 @@ impl ClusterEntry {
 pub enum EntryCall {
     #[default]
     NotCalled,
-    /// The program has succeeded with these arguments.
+    /// The program that publishes the cluster's entry nodes has succeeded with the given arguments.
     Published(Vec<String>),
     Failed {
         since: Timestamp,

@@ -14,7 +14,8 @@ pub fn leased_data(spec: &ContainerSpec, service_labels: &Labels) -> BTreeSet<Lo
     let writers = |mount: &Mount| setting_of_mount(mount, service_labels, |policy| policy.data.writers);
     let has_one_writer = |mount: &&Mount| !mount.read_only && writers(mount) == Some(Writers::One);
     let shared_data = |mount: &Mount| match LocalData::of_mount(mount) {
-        // Only a standby copy can give a local volume a writer on another node. A folder can be on a network file system.
+        // A local volume only needs a lease if it has a standby copy, to which another node could write. A folder
+        // always needs a lease, because it can be on a network file system.
         Some(volume @ LocalData::Volume(_)) => {
             setting_of_mount(mount, service_labels, |policy| policy.data.copy_interval).map(|_| volume)
         }

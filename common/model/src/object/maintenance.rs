@@ -78,7 +78,7 @@ pub enum MaintenancePhase {
 /// What a node reports about the boot of its machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootReport {
-    /// Changes with each boot.
+    /// Identifies the current boot of the machine, and changes with each reboot.
     pub id: String,
     /// Why the node could not carry out its current order to reboot.
     pub failure: Option<String>,

@@ -23,7 +23,7 @@ pub struct ServiceMount<'a> {
 /// The mounts that show one path: the mounts of the path itself, and the mounts of the folders that contain it.
 #[derive(Clone, Debug)]
 pub struct MountGroup {
-    /// The index of each mount, and the location of the path in its container.
+    /// For each mount of the group: its index, and where the shared path appears in the mount's container.
     pub members: Vec<(usize, PathBuf)>,
     /// `true` if one service can write to the path, and another service sees the changes. Global services do not count,
     /// because they use the files of each node.

@@ -12,7 +12,7 @@ pub enum NodeStateReason {
     Left,
     Stopped,
     Stopping,
-    /// The node still forwards connections.
+    /// The node's daemon does not run, but its traffic process still forwards connections.
     NoDaemon,
     Silent,
     MostAreSilent,

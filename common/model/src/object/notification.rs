@@ -61,7 +61,7 @@ pub struct DeliveryFailure {
 /// One message, which can combine many changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notification {
-    /// Stays the same if the message is repeated.
+    /// ID of the notification, which stays the same if its delivery is repeated.
     pub id: String,
     pub at: Timestamp,
     pub title: String,

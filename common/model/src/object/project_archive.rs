@@ -45,9 +45,10 @@ pub enum FileRole {
     /// The entry follows the project. If a task has also changed it, the deployment fails.
     #[default]
     Code,
-    /// Like `Code`, but the change of a task wins, and a checkout without the entry does not delete it.
+    /// Deployments update the file unless a task has changed it. Deploying from a checkout that lacks
+    /// the file keeps it.
     Untracked,
-    /// The entry only belongs to the first content.
+    /// The file is only part of a volume's initial content. Later deployments do not update it.
     Data,
 }
 

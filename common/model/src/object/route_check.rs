@@ -21,7 +21,7 @@ pub enum RouteResponse {
     Open,
     /// The port is open, but the request has got no HTTP response.
     Silent,
-    /// The status is 500 or higher.
+    /// The HTTP response has a status of 500 or higher.
     ServerError,
     Works,
 }

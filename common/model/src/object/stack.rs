@@ -73,7 +73,7 @@ pub enum DeploymentResult {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeploymentFailure {
     pub service: ServiceId,
-    /// A sentence that names the service.
+    /// Why the deployment has failed, as a sentence that names the failed service.
     pub reason: String,
     /// The task whose output explains the failure.
     pub task: Option<TaskId>,

@@ -230,7 +230,7 @@ pub struct TaskStatus {
     /// On how many of the TCP ports that routes and published ports lead to the container has listened.
     #[serde(default, skip_serializing_if = "is_default")]
     pub open_ports: u16,
-    /// `true` as soon as the container has listened on all of these ports.
+    /// `true` once the container has listened on all TCP ports that routes and published ports lead to.
     #[serde(default, skip_serializing_if = "is_default")]
     pub listens: bool,
     /// `None` until the node has checked a route of the service.
@@ -265,7 +265,7 @@ pub struct ForeignWriter {
     /// Name of the container.
     pub container: String,
     pub data: LocalData,
-    /// `true` if the container seems to be another server on the same files. The task then waits.
+    /// `true` if the foreign container seems to be a server that uses the task's files. The task then waits.
     pub is_server: bool,
 }
 

@@ -101,7 +101,7 @@ impl UpdateStatus {
 /// Why an update or a rollback was paused, or why an update was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpdateCause {
-    /// A user with this name has requested it.
+    /// The user with the given name has requested the pause or the rollback.
     User(String),
     /// A new task has failed, or has ended within its monitoring period.
     FailedTask { task: TaskId, error: TaskError },

@@ -329,7 +329,8 @@ pub(crate) fn can_expand_to(spec: &ServiceSpec, source: &str, name: &str) -> boo
         let mut names = names_in_slot([LocalData::Volume(source.into())].into(), spec, service, slot);
         names.pop_first().map(|data| data.name().to_owned()).unwrap_or_default()
     };
-    // A value starts where the expansions with two different values first differ.
+    // Returns `name` from the position of a template's value, which is where two expansions with
+    // different values diverge.
     let rest_of_name = |one: String, other: String| {
         let start = one.bytes().zip(other.bytes()).take_while(|(left, right)| left == right).count();
         name.get(start..).unwrap_or_default()

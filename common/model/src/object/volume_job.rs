@@ -18,7 +18,7 @@ pub struct VolumeJob {
     /// The copies that the job reads or restores, sorted by name. All of them are on the same node.
     pub copies: Vec<VolumeCopyId>,
     pub kind: VolumeJobKind,
-    /// For a backup and a restore, this is the node of the volumes.
+    /// The node that receives the volumes. For a backup or a restore, the node that stores them.
     pub target: NodeId,
     pub phase: VolumeJobPhase,
     /// Time at which the phase began.

@@ -112,7 +112,7 @@ pub enum BackupMode {
     Pause,
     /// The tasks are stopped while the last changes are copied.
     Stop,
-    /// The files are copied once while they are in use.
+    /// The backup copies the files in one pass, while the tasks keep running.
     Live,
 }
 

@@ -37,7 +37,7 @@ pub fn check_changed_labels(
     after: &Labels,
 ) -> Result<(), InvalidLabel> {
     let is_checked = |name: &str| match object {
-        // The other labels of a mount include the records of `stack`.
+        // On a volume, check only the data labels, because stack deployments store their own records in other labels.
         LabelledObject::Volume => is_data_label(name),
         LabelledObject::Service
         | LabelledObject::Node

@@ -119,7 +119,7 @@ pub fn may_be_lost(mount: &Mount) -> bool {
 /// an image can declare a volume for a cache next to the one for its database.
 pub fn lost_data_policy(spec: &ServiceSpec, data: &LocalData) -> LostDataPolicy {
     if data.is_anonymous() {
-        // Many images declare volumes for caches.
+        // By default, an empty volume replaces a lost anonymous volume, because many images declare volumes for caches.
         return spec.policy().data.lost.unwrap_or(LostDataPolicy::Empty);
     }
     let mut mounts = spec.task.container.mounts.iter();

@@ -56,7 +56,8 @@ pub fn ineffective_labels(spec: &ServiceSpec, cluster: Option<&Cluster>) -> BTre
     }
     for mount in &container.mounts {
         for (label, value) in mount.volume.iter().flat_map(|options| data_labels(&options.labels)) {
-            // Other services can write to a volume that this service only reads.
+            // Check the label as if the mount were writable, because other services can write to a
+            // volume that this one only reads.
             let writable = [Mount { read_only: false, ..mount.clone() }];
             if let Some(needs) = missing_mount(spec, &writable, label, value) {
                 let mount_point = mount.target.clone();

@@ -36,9 +36,9 @@ pub(super) const LABELS: &[Label] = &[
 
 #[derive(Debug, Default)]
 pub struct NodeAgeLabels {
-    /// At least one second.
+    /// Maximum age of a node. At least one second.
     pub max: Option<Duration>,
-    /// Without a program, old nodes are only reported.
+    /// The program that replaces nodes above the maximum age. Without it, such nodes are only reported.
     pub program: Option<String>,
 }
 

@@ -89,7 +89,7 @@ pub(super) const LABELS: &[Label] = &[
 pub struct RolloutLabels {
     canary: Option<CanarySize>,
     weights: Option<Vec<u8>>,
-    /// `Some(None)` if a user ends each step.
+    /// Duration of each rollout step. `Some(None)` if a user ends each step manually.
     hold: Option<Option<Duration>>,
     pub gates: Option<Vec<RolloutGate>>,
     keep: Option<Duration>,

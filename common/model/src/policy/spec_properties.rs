@@ -34,7 +34,7 @@ pub enum SpecProperty {
     NoVolumeForBackup,
     /// A named volume with the label `swarm.volume.lost=empty`.
     Cache,
-    /// A backup or a standby copy is requested for such a volume.
+    /// A backup or a standby copy is requested for a volume with the label `swarm.volume.lost=empty`.
     ProtectedCache,
     Schedule,
     /// Any label `swarm.schedule*`.
@@ -56,7 +56,7 @@ pub enum SpecProperty {
     Member,
     NotMember,
     SharedNamespaces,
-    /// A job or a process.
+    /// The service is a job or runs as a process, so it cannot be part of a group of services.
     NotForGroups,
     /// A setting that decides how many groups there are, where they run, or how they are replaced.
     SettingOfMain,
@@ -181,7 +181,7 @@ fn has_several_tasks(spec: &ServiceSpec, job: Option<&JobPolicy>) -> bool {
 fn can_wake(spec: &ServiceSpec) -> bool {
     let scaling = &spec.policy().scaling;
     let has_address = spec.endpoint_mode() == EndpointMode::Vip && !spec.task.networks.is_empty();
-    // This includes the labels for Traefik.
+    // `.http.` matches the routing labels of both Swarm and Traefik.
     let has_domain = spec.labels.keys().any(|label| label.contains(".http."));
     spec.publishes_in_ingress()
         || has_address

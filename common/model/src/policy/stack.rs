@@ -63,7 +63,7 @@ pub(super) const LABELS: &[Label] = &[
 
 #[derive(Debug, Default)]
 pub struct StackLabels {
-    /// The choice for the target of each bind mount.
+    /// How the stack treats each bind mount, which is identified by its path in the container.
     pub mounts: Vec<(String, MountChoice)>,
     pub docker_socket: Option<DockerSocket>,
     pub is_rollback_safe: bool,

@@ -37,7 +37,7 @@ pub struct RestoredVolume {
     pub name: String,
     /// Name of a new volume that keeps the previous content. With `None`, the restore fails unless the volume is empty.
     pub kept_as: Option<String>,
-    /// The stamp for restored files.
+    /// The stamp (identity and generation) that the volume gets when its files are restored.
     pub stamp: DataStamp,
 }
 

@@ -19,7 +19,7 @@ impl<'de> Deserializer<'de> for &mut TokenReader<'de> {
         false
     }
 
-    // Only a few types use these functions.
+    // Few types call the `deserialize_*` methods for these primitives, so the methods share `deserialize_any`.
     serde::forward_to_deserialize_any! {
         bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char bytes byte_buf unit ignored_any
     }

@@ -58,7 +58,7 @@ pub struct HttpRoute {
     pub stripped: Vec<String>,
     /// Users with the hashes of their passwords. Empty if the route needs no password.
     pub users: Vec<(String, Sensitive)>,
-    /// Empty if all clients are allowed.
+    /// Address ranges of the allowed clients. Empty if all clients are allowed.
     pub allowed: Vec<Cidr>,
     pub rate: Option<RequestRate>,
     pub body_bytes_max: Option<u64>,

@@ -101,7 +101,7 @@ pub struct ImagePlanRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImagePlan {
     pub history: StoreHistory,
-    /// The keys of the request to which a stored spec or revision refers.
+    /// The image keys from the node's request that a stored service spec or stack revision still refers to.
     pub needed: BTreeSet<String>,
     /// References of the images of which the node must have a copy, even without a task.
     pub copies: Vec<String>,

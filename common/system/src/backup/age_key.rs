@@ -84,7 +84,7 @@ impl PrivateBackupKey {
 pub fn decrypt<R: Read>(mut input: R, key: &SensitiveBytes) -> io::Result<impl Read + use<R>> {
     let damaged = || io::Error::new(io::ErrorKind::InvalidData, AgeKeyError::Damaged);
     let key = KnownFileKey(key.reveal().try_into().map_err(|_| damaged())?);
-    // The library has no limit for the header, so it first gets only the start.
+    // The `age` crate does not limit the size of the header, so first check that the header fits in a bounded prefix.
     let mut start = Vec::new();
     input.by_ref().take(AGE_HEADER_BYTES_MAX).read_to_end(&mut start)?;
     Decryptor::new(&start[..]).map_err(|_| damaged())?;

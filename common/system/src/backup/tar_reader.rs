@@ -17,7 +17,7 @@ use super::tar_writer::{
 use super::volume_file::invalid;
 
 pub struct TarReader<R> {
-    /// Ends with the content of the current entry.
+    /// The archive, limited so that reading stops at the end of the current entry's content.
     input: Take<R>,
     padding: u64,
 }

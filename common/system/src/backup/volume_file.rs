@@ -9,7 +9,7 @@ use model::object::sensitive::SensitiveBytes;
 
 use super::age_key::{PublicBackupKey, decrypt};
 
-/// The fastest level, because the node also runs tasks.
+/// Use fast compression, so that a backup leaves CPU time for the node's tasks.
 const COMPRESSION_LEVEL: i32 = 1;
 /// Starts a skippable frame (RFC 8878, section 3.1.2).
 const SKIPPABLE_FRAME_MAGIC: u32 = 0x184D_2A50;

@@ -56,7 +56,7 @@ impl BlobFolder {
         }
         self.check_space()?;
         let digest = sha256(blob);
-        // Several threads can write the same blob.
+        // The temporary file has a random name, because several threads can write the same blob at once.
         let next = self.0.join(format!("{:x}.{INCOMPLETE_EXTENSION}", SystemRandom.next_u64()));
         let written = File::create_new(&next)
             .and_then(|mut file| file.write_all(blob).and_then(|()| file.sync_all()))

@@ -143,7 +143,8 @@ impl Mux {
             while let Some(frame) = parser.next(&mut bytes).map_err(io::Error::other)? {
                 state.receive(&frame).map_err(io::Error::other)?;
             }
-            // A sender that wants the bulk lane also gets here, when it receives credit.
+            // Signal that the bulk lane is needed. The sender of a large transfer also runs this check, whenever it
+            // receives credit.
             if state.wants_bulk {
                 self.0.wants_bulk.cancel();
             }

@@ -80,7 +80,7 @@ struct PeerLane {
 struct DialFailure {
     addr: SocketAddr,
     error: TransportError,
-    /// The reason of a slow peer, if it arrived after `error` was reported.
+    /// The error that a slow peer has sent after the connection attempt had already failed with `error`.
     late_error: Option<TransportError>,
     at: Monotonic,
     /// How long further attempts to the same address fail immediately.

@@ -110,7 +110,8 @@ pub(super) fn changed_stack(
         ProposedChange::Payload(write) => object(tables, write).and_then(|payload| payload.owner.as_deref()),
         ProposedChange::StackRevision(write) => object(tables, write).map(|revision| &*revision.stack),
         ProposedChange::VolumeCopy(write) => object(tables, write).and_then(|copy| only_user(tables, copy)),
-        // A job also writes each of its copies.
+        // One copy is enough to find the stack of a volume job, because the job also writes each of its
+        // copies as a change.
         ProposedChange::VolumeJob(write) => object(tables, write).and_then(|job| match job.kind {
             VolumeJobKind::Clone { .. } | VolumeJobKind::Restore(_) if write.value().is_some() => None,
             _ => job.copies.iter().find_map(|id| only_user(tables, tables.volume_copies.get(*id)?)),

@@ -40,7 +40,8 @@ pub(super) fn enter(tables: &mut Tables, stack: &str) -> Result<(), ApiError> {
         ));
     }
     access.sandboxed.insert(stack.into());
-    // Nodes only recognize the volumes that sandboxed tasks have created.
+    // Record the stack's existing volumes as adopted, because nodes only recognize volumes that
+    // sandboxed tasks have created.
     data_named_after(tables, stack).for_each(|data| adopt(&mut access, data));
     set_access(tables, access);
     references::check_boundary(tables, stack)
@@ -146,7 +147,7 @@ pub(super) fn mark_services(
         let stored = tables.services.get(next.id);
         let is_first = next.first_sandboxed_spec.is_none();
         next.first_sandboxed_spec.get_or_insert(stored.map_or(0, |stored| stored.newest_number() + 1));
-        // A new spec would repeat a job.
+        // Only existing services need a new, sandboxed spec. Jobs are skipped, because a new spec would run them again.
         if stored.is_none() || next.job.is_some() || next.removed {
             continue;
         }

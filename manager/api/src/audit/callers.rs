@@ -18,7 +18,7 @@ use super::select::{AuditFilter, merged};
 
 /// Size at which the log of local users starts a new file.
 const LOCAL_FILE_BYTES_MAX: u64 = 8 << 20;
-/// Size at which any other log starts a new file.
+/// Size at which the audit log of callers other than local users starts a new file.
 const REMOTE_FILE_BYTES_MAX: u64 = 1 << 20;
 
 pub struct CallerLogs {

@@ -24,7 +24,8 @@ pub(super) async fn collect(
     folder: &BlobFolder,
 ) -> (BTreeSet<BlobDigest>, Vec<String>) {
     let mut blobs = needed_blobs(tables);
-    // The result names what is still missing.
+    // Ignore a failure to fetch the blobs, because this function returns the names of the configs that
+    // remain incomplete.
     let _ = tokio::time::timeout(FETCH_WAIT, control.fetch_blobs(&blobs)).await;
     blobs.retain(|digest| folder.contains(digest));
     let incomplete = tables.payloads.iter().filter(|payload| !blobs_of_config(payload).is_subset(&blobs));

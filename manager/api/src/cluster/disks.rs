@@ -15,7 +15,8 @@ use crate::engine::storage::{DISK_PATH, DISK_USAGE_TIME_MAX};
 use crate::host::ClusterControl;
 use crate::http::response::{self, ApiResult};
 
-/// Longer than the limit of the node, so that it can still send the values that do not come from its engine.
+/// How long to wait for a node's disk usage. Exceeds the node's own timeout, so that a node with a slow engine can
+/// still send its other values.
 const RESPONSE_WAIT: Duration = DISK_USAGE_TIME_MAX.saturating_add(Duration::from_secs(5));
 /// Length to which the error of a node is cut.
 const ERROR_CHARS_MAX: usize = 500;

@@ -62,7 +62,7 @@ async fn bind_external_account(
         return Ok(None);
     };
     let hmac_key = acme.eab_hmac_key.as_ref().ok_or_else(|| ApiError::invalid("the HMAC key is missing"))?;
-    // An invalid request must not use up credentials that only work once.
+    // Validate the request on a copy of the settings first, because the ACME binding credentials may only work once.
     let mut state = control.read().await?.cluster().ok_or_else(no_cluster)?.http.clone();
     apply(&mut state, request).map_err(|error| ApiError::invalid(format!("{error:#}")))?;
     let Some(account) = &state.settings.acme else { return Ok(None) };

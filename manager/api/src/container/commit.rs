@@ -29,7 +29,8 @@ pub(crate) async fn commit(context: &ApiContext, mut call: ApiCall) -> ApiResult
             container.get(..12).unwrap_or(&container)
         )));
     }
-    // The engine does not know short names of tasks, such as `web.1`. It uses the first value of a parameter.
+    // Prepend the container ID to the query, because the engine does not know task names such as `web.1`. The engine
+    // uses the first value of a repeated parameter.
     let (_, query) = call.target.raw.split_once('?').unwrap_or_default();
     call.target.raw = format!("/commit?container={container}&{query}");
     forward_to_engine(context, call).await

@@ -23,7 +23,7 @@ pub(crate) fn is_permitted(method: &str, path: &[String]) -> bool {
         ("GET", "containers", "json" | "logs" | "stats")
         | ("GET" | "HEAD" | "PUT", "containers", "archive")
         | ("POST", "containers", "exec" | "attach" | "resize" | "wait") => true,
-        // The ID of the command becomes a part of the path for the engine.
+        // Validate the exec ID, because it becomes part of the URL path of the request to the engine.
         ("GET", "exec", "json") | ("POST", "exec", "start" | "resize") => {
             split_exec_id(name).is_some_and(|(exec, _)| is_container_id(exec))
         }
@@ -51,7 +51,8 @@ pub(crate) async fn forward(context: &ApiContext, mut call: ApiCall) -> ApiResul
         if request.privileged {
             return Err(ApiError::needs_role("a privileged command needs the role admin"));
         }
-        // The engine could read other members from the original text, for example with another spelling.
+        // Forward the checked request instead of the original JSON, in which the engine could find unchecked fields,
+        // for example with another spelling.
         let body = serde_json::to_vec(&request).map_err(|error| ApiError::internal(error.to_string()))?;
         call.request.headers_mut().remove(TRANSFER_ENCODING);
         call.request.headers_mut().insert(CONTENT_LENGTH, body.len().into());

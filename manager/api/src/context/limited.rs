@@ -63,7 +63,8 @@ impl LimitedControl {
                 limit_node(&mut load);
                 serde_json::to_vec(&load)
             }
-            // The handler has found these services in the limited tables.
+            // These responses need no filtering, because the handler has looked up their services among those the
+            // caller may see.
             LoadQuery::Service(_)
             | LoadQuery::ServiceTasks(..)
             | LoadQuery::Overview(_)

@@ -15,7 +15,7 @@ use crate::http::response::{self, ApiResult};
 
 /// Path of the requests, which managers send on a stream of the kind `Engine`.
 pub(crate) const PROGRAM_PATH: [&str; 3] = ["swarm", "x", "program"];
-/// Sufficient for a client with a slow connection.
+/// Timeout of an upload. Sufficient for a client with a slow connection.
 pub(crate) const UPLOAD_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// Limits the memory for uploads. Further uploads wait. The second permit is for a client that repeats a stalled upload.

@@ -72,7 +72,7 @@ pub(crate) async fn distribution(context: &ApiContext, call: ApiCall) -> ApiResu
 pub(crate) async fn declared_volumes(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let image = call.query().get("image").to_owned();
     check_image(context, &image)?;
-    // The digest of an image that no registry has is its ID.
+    // Also look the image up by its digest alone, which is the image ID if the image comes from no registry.
     let digest = digest_of(&image).map(|digest| format_digest(&digest));
     let inspect = async || {
         for name in [&image].into_iter().chain(&digest) {

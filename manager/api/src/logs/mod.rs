@@ -129,7 +129,8 @@ impl LogResponse {
             tables.tasks_of_service(subject.service).filter(|task| subject.includes(task)).cloned().collect();
         if self.only_latest {
             let earlier = remove_replaced(&mut tasks);
-            // Otherwise, the log of an earlier task would be added if the task changes.
+            // Mark the replaced tasks as requested, so that a later change of such a task does not add
+            // its log to the stream.
             self.requested_tasks.extend(earlier.iter().map(|task| task.id));
         }
         if !self.request.follow {

@@ -40,7 +40,7 @@ fn describe(tables: &Tables, query: &ServiceQuery, name: &str, now: Timestamp) -
         tables.services.iter().map(|service| &**service).filter(is_selected).collect();
     services.sort_by_key(|service| service.name());
     let names: BTreeSet<&str> = services.iter().map(|service| service.name()).collect();
-    // The data of removed services only appears without a selection.
+    // Volumes of removed services are only listed if the query has no name, filter or stack.
     let is_all = name.is_empty() && query.filter.is_empty() && query.stack.is_empty();
     let is_used = |copy: &&VolumeCopy| is_all || copy.users.keys().any(|user| names.contains(&**user));
     let copies = tables.volume_copies.iter().map(|copy| &**copy).filter(is_used);

@@ -28,7 +28,7 @@ use task_container::{TaskContainerRequest, engine_uri};
 pub(crate) enum NodeFacts {
     /// An active manager knows the tasks of all nodes.
     Manager(Box<Tables>),
-    /// Other nodes only know their own tasks.
+    /// A node that is not an active manager only knows its own tasks.
     Worker {
         /// `true` if the caller may use the cluster.
         has_access: bool,

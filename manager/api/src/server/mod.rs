@@ -53,7 +53,7 @@ use crate::worker_access::apply_headers;
 const API_REFUSALS_MAX: usize = 64;
 /// Maximum number of connections of all tasks with the same role. Further ones get an error.
 const TASK_CONNECTIONS_MAX: usize = 64;
-/// Connections that each task has in addition, so that other tasks cannot lock it out.
+/// API connections that each task may open beyond `TASK_CONNECTIONS_MAX`, so that other tasks cannot lock it out.
 const TASK_CONNECTIONS_RESERVED: usize = 8;
 /// Maximum size of the request line and the headers of an API request. The value is large because `docker build`
 /// sends its build arguments there.

@@ -221,7 +221,8 @@ impl TcpApiServer {
             warn!(from = caller.from, "rejected API connection, the client has too many");
             return;
         };
-        // A later write could conflict with an update of the cluster by this client.
+        // Record the use of the certificate before serving requests. A later write could conflict with a cluster update
+        // by the same client.
         record_use(&self.router.context, key).await;
         let admitted = ApiClientConnection::new(Arc::new(place));
         let caller = Arc::new(caller);

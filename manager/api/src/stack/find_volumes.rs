@@ -30,7 +30,7 @@ pub async fn find_volumes(
     tables: &Tables,
     specs: &[ServiceSpec],
 ) -> Result<(), ApiError> {
-    // Nodes never list volumes with a generated name unless they have a stamp.
+    // Skip volumes with a generated name, because nodes only list those if they have a stamp.
     let is_new = |data: &LocalData| {
         matches!(data, LocalData::Volume(name) if is_volume_name(name) && !is_anonymous(name))
             && tables.copies_of(data).next().is_none()

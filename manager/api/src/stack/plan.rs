@@ -214,7 +214,8 @@ impl StackDraft<'_> {
         // Create a revision if anything except registry credentials has changed. A stack that Docker's client has
         // deployed has no revision yet, and gets its first one even if nothing changes.
         let has_new_content = self.result.changes.iter().any(|change| change.fields != [AUTH_CHANGED]);
-        // After a failure, the same content needs a result of its own.
+        // Repeating a failed or overridden deployment creates a revision even without changes, to record
+        // the new result.
         let is_repeated = revisions.last().is_some_and(|newest| {
             matches!(newest.result, DeploymentResult::Failed(_) | DeploymentResult::Overridden)
         });

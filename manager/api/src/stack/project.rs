@@ -50,7 +50,8 @@ pub fn adopt_changed_folders(tables: &Tables, spec: &mut ServiceSpec) {
         else {
             continue;
         };
-        // The empty name stands for a single file.
+        // Find the project folders that tasks have changed. Skip mounts of single files, whose
+        // `changed_files` is `[""]`.
         let changed = tables
             .volume_copies
             .iter()

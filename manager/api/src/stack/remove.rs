@@ -25,7 +25,8 @@ pub fn remove(
     context: PlanContext,
 ) -> Result<(Vec<ProposedChange>, (StackResult, bool)), ApiError> {
     let mut members = StackMembers::of(tables, stack);
-    // An operator must not keep a service, and its grant, by omitting the label.
+    // Also remove the stack's services that lack the stack label. An operator could otherwise keep a service, and its
+    // API access, by omitting the label.
     let unlabelled = tables.services.iter().filter(|service| {
         service.sandboxed_stack() == Some(stack)
             && !service.removed

@@ -103,7 +103,7 @@ impl StackDraft<'_> {
             matches!(state, ServiceState::Failing | ServiceState::Degraded | ServiceState::Paused);
         if current.is_halted || failure.is_some() && is_broken {
             let mut spec = ServiceSpec::clone(current.spec());
-            // The existing tasks may wait for a long restart delay.
+            // A failed service gets new tasks, because its existing tasks may be waiting for a long restart delay.
             let has_failed =
                 !current.is_halted || failure.is_some_and(|failure| failure.service == current.id);
             spec.task.force_update =
@@ -153,7 +153,7 @@ impl StackDraft<'_> {
         {
             spec.task.force_update = spec.task.force_update.wrapping_add(1);
         }
-        // An idle service starts one task, which tests the new version.
+        // A service that was autoscaled to zero starts one task, so that the deployment tests the new version.
         if is_scaled(current) && replicas(&spec) == Some(0) && !has_same_program(current.spec(), &spec) {
             set_scaled_replicas(&mut spec, Some(1));
         }

@@ -29,7 +29,7 @@ pub fn check(tables: &Tables, specs: &[ServiceSpec]) -> Result<(), ApiError> {
     };
     users.retain(|data, _| !data.is_project() && !data.name().contains("{{") && !is_on_network(data));
     for (data, services) in &users {
-        // Each replica of a group has its own copy.
+        // Services of one group count as a single user of the data, because each replica of the group has its own copy.
         let group =
             |service: &&Service| tables.main_service(service.spec()).map_or(service.id, |main| main.id);
         if BTreeSet::from_iter(services.iter().map(group)).len() > 1 {

@@ -20,7 +20,7 @@ impl NodeFindings {
         tables: &Tables,
         data: &LocalData,
     ) -> Result<Self, ApiError> {
-        // Without an identity, a node has nothing to compare.
+        // Skip copies of named data without a recorded identity, because there is nothing to compare their stamp with.
         let is_checkable = |copy: &VolumeCopy| copy.expected.identity.is_some() || copy.data.is_anonymous();
         let copies = tables.copies_of(data).filter(|copy| !copy.is_outdated && is_checkable(copy));
         let ready = copies.filter(|copy| tables.is_ready(copy.node));

@@ -73,7 +73,8 @@ pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult
 pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(context, call.query()).await?;
     let stored = call.name.parse().ok().and_then(|id| {
-        // A client that waits for a move also waits for the way back.
+        // If another job undoes the requested move, return that job, so that a waiting client also waits
+        // for the move back.
         let back = view
             .tables
             .volume_jobs

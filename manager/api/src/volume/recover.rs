@@ -120,7 +120,7 @@ async fn select(
 
 struct Selection<'a> {
     chosen: VolumeCopy,
-    /// What the node of `chosen` has.
+    /// The state of the data that was found on the node of the copy `chosen`.
     found: FoundData,
     findings: &'a NodeFindings,
     is_node_off: bool,
@@ -131,7 +131,8 @@ impl Selection<'_> {
         let Selection { mut chosen, found, findings, is_node_off } = self;
         let others = replaced_copies(tables, &chosen, findings);
         check_unused(tables, &chosen.data, |node| others.iter().any(|copy| copy.node == node))?;
-        // An update of a standby copy fails by itself when its source becomes outdated.
+        // A job that updates a standby copy does not block the recovery, because it fails when its
+        // source becomes outdated.
         let is_busy = |copy: &&VolumeCopy| {
             tables.active_job(copy).is_some_and(|job| job.kind != VolumeJobKind::Standby)
         };

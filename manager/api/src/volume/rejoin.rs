@@ -54,7 +54,7 @@ async fn copies_on_machine(
     node: &Node,
 ) -> Result<Vec<Arc<VolumeCopy>>, ApiError> {
     let mut lost: Vec<_> = tables.volume_copies.iter().filter(|copy| tables.is_lost(copy.node)).collect();
-    // The stamp of a current copy also matches the records of its earlier states.
+    // Try current copies first, because the stamp of a current copy also matches the records of outdated copies.
     lost.sort_by_key(|copy| copy.is_outdated);
     let mut matching: Vec<Arc<VolumeCopy>> = Vec::new();
     for copy in lost {

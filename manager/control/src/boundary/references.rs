@@ -188,7 +188,8 @@ pub fn image_references(
 }
 
 fn has_built(revision: &StackRevision, name: &str) -> bool {
-    // An operator could otherwise take a name such as `nginx` from all other stacks.
+    // An operator's build only claims image names that begin with the stack name, so that it cannot take a name such as
+    // `nginx` from all other stacks.
     let may_claim = !revision.is_of_operator
         || name.strip_prefix(&revision.stack).is_some_and(|rest| rest.starts_with(['_', '-']));
     may_claim && revision.release.built_images.iter().any(|built| repository(built) == name)
@@ -209,7 +210,7 @@ fn without_templates(source: &str, service: &str) -> String {
         source = source.replace(&format!("{{{{ {field} }}}}"), &text);
     }
     match source.split_once("{{").zip(source.rsplit_once("}}")) {
-        // Templates can trim the whitespace around them.
+        // Replace the remaining templates with `*`, including the whitespace around them, which a template can trim.
         Some(((start, _), (_, end))) => format!("{}*{}", start.trim_end(), end.trim_start()),
         None => source,
     }

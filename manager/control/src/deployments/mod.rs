@@ -84,7 +84,8 @@ fn fail(
         Ok(_) => "the changes are too large for one step".into(),
         Err(rejection) => format!("the old settings are no longer possible: {rejection}"),
     };
-    // The result is the last change, so later proposals halt the services that do not fit.
+    // Truncate the changes to fit one proposal. The deployment's result is the last change, so it stays unset until
+    // later proposals have halted the remaining services.
     let mut changes = failure_changes(&failed, failure, Some(obstacle));
     while changes.len() > 1
         && (changes.len() > PROPOSAL_CHANGES_MAX || encoded_bytes(&changes) > PROPOSAL_BYTES_MAX / 2)

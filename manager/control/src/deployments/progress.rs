@@ -73,7 +73,7 @@ impl<'a> DeploymentJudge<'a> {
         let verdict = self.services.verdict(service);
         let has_converged = verdict.state.has_converged(service.job.is_some());
         if self.revision.result == DeploymentResult::Waiting {
-            // The command has ended, so only the settings of the rollout can still fail the deployment.
+            // `stack deploy` no longer waits, so only the settings of the rollout can still fail the deployment.
             return if has_converged { ServiceProgress::Done } else { ServiceProgress::Advancing };
         }
         if service.waiting.is_some() && !verdict.needs_action {
@@ -169,7 +169,7 @@ fn last_attempt<'a>(service: &Service, slot: &ServiceSlot<'a>) -> Option<&'a Tas
 
 /// Returns a failure if the managers cannot solve a problem of the service.
 fn of_causes(service: &Service, verdict: &ServiceVerdict) -> Option<ServiceProgress> {
-    // `last_attempt` counts the failures of a job.
+    // A crash loop of a job is not a failure here, because `last_attempt` counts the failed attempts of jobs.
     let is_repeated_job = service.job.is_some() && verdict.causes.first()?.kind == "crash-loop";
     let has_failed = verdict.needs_action && !is_repeated_job && verdict.state != ServiceState::Updating;
     first_cause(verdict).filter(|_| has_failed).map(ServiceProgress::Failing)

@@ -55,7 +55,8 @@ pub(super) fn progress(
 }
 
 fn is_unreachable(tables: &Tables, service: &Service, task: &Task, routed: &[u16]) -> bool {
-    // The port that a new image exposes only becomes the port of the route after the proof.
+    // For an unproven task, accept a check of any port: the route only switches to the port of a new image after the
+    // task has proven to work.
     let check = task.status.route.filter(|check| task.is_unproven || routed.contains(&check.port));
     if !routed.is_empty() && check.is_none_or(|check| check.response == RouteResponse::Closed) {
         return true;

@@ -66,7 +66,8 @@ pub fn due(tables: &Tables, domain: &str, now: Timestamp) -> Option<ChallengeKin
 
 fn has_room(tables: &Tables, domain: &str) -> bool {
     let owner = tables.cluster().and_then(|cluster| cluster.http.owners.get(domain));
-    // The owner of a new domain is not stored yet, and could be a sandboxed stack.
+    // A domain whose owner is not stored yet gets the lower certificate limit, because it could belong
+    // to a sandboxed stack.
     let is_of_admins =
         owner.is_some_and(|owner| !tables.stack_access().is_sandboxed(owner.strip_prefix(STACK_OWNER)));
     tables.certificates.len() < if is_of_admins { CERTIFICATES_MAX } else { UNRESERVED_CERTIFICATES_MAX }

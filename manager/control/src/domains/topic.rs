@@ -48,7 +48,8 @@ pub struct CertificateControl {
 
 /// A step of an order that must be stored before the order continues.
 enum OrderStep {
-    /// The attempt is stored first, so that new leaders also respect the limits of the certificate authority.
+    /// Starts a certificate order. The attempt is stored first, so that a new leader also respects the
+    /// CA's rate limits.
     Begin(ChallengeKind),
     Challenge(DomainChallenge),
     End(Result<IssuedCertificate, OrderFailure>),
@@ -170,7 +171,7 @@ impl CertificateControl {
                 Some(OrderStep::End(result)) => {
                     let result = result.map(|issued| issued.expires_at);
                     decision.reasons.push(ControlReason::OrderEnded { domain, result });
-                    // Another domain can wait for this place.
+                    // Check all domains again, because another domain may be waiting for this certificate order to end.
                     self.check.request();
                     continue;
                 }

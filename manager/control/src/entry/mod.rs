@@ -96,7 +96,8 @@ fn rank(cluster: &Cluster, node: &Node) -> EntryRank {
     use EntryAddressState::*;
     let entry = &cluster.entry;
     let unusable = entry.addresses.iter().filter(|address| match state_on(node, address) {
-        // The holder keeps its place until it has checked a new address.
+        // An address that a node has not checked yet counts as unusable, except on the current holder,
+        // which keeps its rank.
         None => Some(node.id) != entry.holder,
         Some(Standby | Held | InUse) => false,
         Some(Configured | NoSubnet | Failed(_)) => true,

@@ -35,7 +35,7 @@ pub struct EntryControl {
 struct ProgramCall {
     program: String,
     targets: Vec<String>,
-    /// `None` while the program runs.
+    /// Result of the call of `program`, or `None` while it still runs.
     result: Option<Result<(), AdminProgramError>>,
     /// Number of earlier calls with the same arguments.
     repetitions: u32,
@@ -90,7 +90,7 @@ impl Topic for EntryControl {
         if next != *stored {
             let cluster = Cluster { entry: next, ..Cluster::clone(cluster) };
             decision.proposals.push(vec![ProposedChange::Cluster(ObjectWrite::update(cluster))]);
-            // The write causes the next check. This time only matters if it fails.
+            // Schedule a retry in case the proposal fails. A successful write triggers the next check by itself.
             self.check_at = Some(soon);
             return decision;
         }

@@ -34,7 +34,7 @@ impl LoadHistory {
             }
             _ => {
                 self.forget_old(now);
-                // The default growth would allocate space for up to 32 intervals.
+                // Grow by one element to save memory: the default growth would allocate space for up to 32 intervals.
                 self.intervals.reserve_exact(1);
                 self.intervals.push_back(LoadInterval { number, count: 1, mean: values });
             }

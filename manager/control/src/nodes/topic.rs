@@ -117,7 +117,7 @@ impl Topic for NodeControl {
                     GossipState::Suspect | GossipState::Dead
                 )
         });
-        // A new leader has no sessions yet, which is no sign of a fault.
+        // A new leader does not check its own network yet, because it is normal that no node has a session with it.
         let doubted = doubted.filter(|_| now >= self.leading_since.plus(patience.gossip_grace));
         let witnesses = doubted.map(|_| self.check_own_network(tables, view, &patience)).unwrap_or_default();
         let nodes_view = NodesView {

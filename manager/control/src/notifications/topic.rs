@@ -31,7 +31,7 @@ const RETRY_PAUSES: Backoff = Backoff::new(Duration::from_secs(2), Duration::fro
 
 #[derive(Default)]
 pub struct NotificationControl {
-    /// `None` without targets.
+    /// When to check for due notifications next. `None` if there are no notification targets.
     check_at: Option<Monotonic>,
     /// `None` before the first observation.
     observe_at: Option<Monotonic>,
@@ -55,7 +55,7 @@ enum DeliveryState {
     #[default]
     Ready,
     Sending,
-    /// The request has ended, and the next decision determines the pause.
+    /// The request to the notification target has ended. The next decision determines how long deliveries pause.
     Ended,
     PausedUntil(Monotonic),
 }

@@ -23,7 +23,7 @@ pub struct NodeAffinity {
 struct CountedRelation {
     kind: AffinityKind,
     strength: RelationStrength,
-    /// Names a required rule in messages.
+    /// Text that identifies a required affinity rule in messages for users.
     text: String,
     is_about_itself: bool,
     /// The first task may run anywhere, because the related tasks would otherwise wait for each other.

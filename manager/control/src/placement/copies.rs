@@ -86,7 +86,8 @@ impl<'a> CopySearch<'a> {
         if sorted.nodes.is_empty() && self.slot > 0 {
             sorted.nodes = current(&|copy| copy.users.iter().any(|(_, slot)| *slot == self.slot));
         }
-        // After the restore of a cluster backup, only the stamps show which replica has used which copy.
+        // After the restore of a cluster backup, only the stamps on the nodes' volumes show which
+        // replica has used which copy.
         let unrecorded = self.unrecorded_stamps(data, &copies);
         let has_own_copy = self.is_exclusive && !may_be_lost;
         if sorted.nodes.is_empty() && has_own_copy {

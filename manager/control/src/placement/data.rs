@@ -197,7 +197,8 @@ impl DataUsers {
         let mut left = vec![service];
         let mut visited = BTreeSet::new();
         while let Some(next) = left.pop() {
-            // The same template can stand for different names.
+            // Skip volume names with templates, because the same template can expand to different
+            // volumes in different services.
             let data =
                 self.by_service.get(&next).into_iter().flatten().filter(|data| !data.name().contains("{{"));
             let sharing =

@@ -27,7 +27,7 @@ pub enum NodeFilter {
     HostPorts,
     ReplicasPerNode,
     Volumes,
-    /// Checked by `affinity`.
+    /// The affinity rules between services, which the module `affinity` checks.
     Affinity,
 }
 

@@ -29,7 +29,7 @@ impl FreeResources {
     pub fn forecast(&mut self, tables: &Tables, service: &Service) -> Option<String> {
         let wanted = match service.spec().mode {
             ServiceMode::Replicated { replicas } => replicas,
-            // A job also completes if its tasks run one after the other.
+            // Room for one task is enough in these modes. A job also completes if its tasks run one after the other.
             ServiceMode::Global | ServiceMode::GlobalJob | ServiceMode::ReplicatedJob { .. } => 1,
         };
         let warning = self.forecast_tasks(tables, service, wanted, false)?;

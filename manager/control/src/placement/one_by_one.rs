@@ -63,7 +63,8 @@ impl PlacementState {
 
     fn first_ranking(&mut self, turn: &GroupPlacement<'_>) -> NodeRanking {
         let has_tasks = self.services.get(turn.service).is_some_and(|service| !service.counts.is_empty());
-        // For the first task of a service, the shared ranking is valid. Most services with data only have one task.
+        // The first task of a service can use the node ranking that all services share. Most services
+        // with data have one task.
         if turn.failures.is_empty() && turn.affinity.is_empty() && !has_tasks && turn.queue.len() == 1 {
             self.rankings.take((turn.needs.number, None), &turn.view_of_all(&self.nodes)).0
         } else {

@@ -66,7 +66,7 @@ impl PlacementState {
         let search = VictimSearch { tables, placement: self, turn, priority: self.priorities.of(service.id) };
         let is_permitted =
             |node: &NodeIndex| location.permits(self.nodes.entry(*node).id) && turn.affinity.permits(*node);
-        // `in_place` gives the task the room of its predecessor.
+        // Preempt nothing if the task can take over the resources of its predecessor, which `in_place` arranges.
         let mut predecessors = tables.tasks_of_slot(service.id, TaskSlot::Number(waiting.slot));
         if predecessors.any(|old| search.node_in_place_of(old).is_some_and(|node| is_permitted(&node))) {
             return None;

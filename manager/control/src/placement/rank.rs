@@ -13,7 +13,7 @@ pub struct NodeRank(u64);
 /// are ignored.
 pub const FAILURES_THAT_COUNT: usize = 5;
 
-/// Bits of a field together with the preferences before it.
+/// Width in bits of one field of a `NodeRank`, including the preference bits that precede the field.
 const BITS: u32 = 28;
 const FIELD_BITS: u32 = 22;
 const FIELD_MAX: u32 = (1 << FIELD_BITS) - 1;

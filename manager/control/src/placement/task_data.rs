@@ -146,7 +146,8 @@ pub fn assigned_data(tables: &Tables, task: &Task) -> Vec<AssignedData> {
         let copy = tables.copy_on(&data, node);
         let may_be_lost = policy_of(service, spec, &data) == LostDataPolicy::Empty;
         let requirement = match copy.filter(|copy| !copy.is_outdated) {
-            // Only the node knows the name if it depends on the node.
+            // A name that still contains a template can only be expanded by the node, so the manager
+            // cannot require specific data.
             _ if data.name().contains("{{") => DataRequirement::Any,
             Some(copy) if !may_be_lost || data.is_anonymous() => DataRequirement::Expected(copy.expected),
             // A global service uses the volume of each node.

@@ -104,7 +104,8 @@ impl PlacementState {
             due.sort_unstable();
             due.sort_by_key(|((service, _), _)| Reverse(self.priorities.of(*service)));
             if !placed.waiting.is_empty() {
-                // These groups report their reasons again.
+                // Drop the earlier reasons for waiting of the task groups in `due`, because placing them
+                // reports their reasons again.
                 let repeated: BTreeSet<_> = due.iter().map(|(_, group)| *group).collect();
                 placed
                     .waiting

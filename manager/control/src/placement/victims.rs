@@ -47,7 +47,8 @@ impl<'a> VictimSearch<'a> {
         nodes: impl Iterator<Item = NodeIndex>,
         known: &mut VictimsByNode,
     ) -> Option<NodeIndex> {
-        // Only a node on which tasks are stopping can need no victim. The first good one among the others ends the search.
+        // Search nodes with stopping tasks separately, because only they may have room without evicting a task. Among
+        // the other nodes, the first good one ends the search.
         let (stopping, others): (Vec<_>, Vec<_>) = nodes.partition(|node| {
             let load = &self.placement.nodes.entry(*node).load;
             load.held > load.tasks || self.placement.priorities.nominated.contains_key(node)

@@ -125,7 +125,7 @@ fn no_spare_manager(view: &ProblemView<'_>) -> Option<Problem> {
         }
         0 => return None,
         tolerated => {
-            // The cluster has had no spare manager since this failure.
+            // The problem began with the manager failure that used up the last of the `tolerated` failures.
             let since = *failures.get(tolerated - 1)?;
             let summary = format!("{} of {total} managers have failed", failures.len());
             (summary, since, inspect("swarm node ls --filter role=manager"))

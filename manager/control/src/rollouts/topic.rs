@@ -33,7 +33,7 @@ pub struct RolloutControl {
     /// Services whose request for a path, or whose query, has not ended.
     requesting: BTreeSet<ServiceId>,
     querying: BTreeSet<ServiceId>,
-    /// Results since the last check.
+    /// Results of the HTTP path checks that have ended since the rollouts were last evaluated.
     paths: Vec<(PathCheck, bool)>,
     queries: Vec<(ServiceId, Option<(f64, f64)>)>,
 }

@@ -112,7 +112,8 @@ pub enum EffectEvent {
 pub enum DeliveryError {
     #[error("the URL is invalid")]
     InvalidUrl,
-    /// The text contains the causes, because the server chooses parts of them, which must be cleaned.
+    /// The connection has failed. The message includes the error's sources, to sanitize the parts that
+    /// the server controls.
     #[error("{}", foreign_text::clean(&Report(.0.as_ref()).to_string(), REASON_CHARS_MAX))]
     Connection(Arc<dyn Error + Send + Sync>),
     #[error("the server has not responded in time")]

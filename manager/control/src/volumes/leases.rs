@@ -69,7 +69,7 @@ impl LeaseTable {
         let (Some(found), Some(spec)) = (found, spec) else { return Err(LeaseRefusal::TaskReplaced) };
         let data = leased_data(&spec.task.container, &spec.labels);
         let mut data = names_in_slot(data, spec, found.service, found.slot.number());
-        // The remaining templates depend on the node, so no other node uses these names.
+        // Names that still contain a template need no lease: they depend on the node, so no other node uses them.
         data.retain(|data| !data.name().contains("{{"));
         for data in &data {
             match self.holders.get(data) {

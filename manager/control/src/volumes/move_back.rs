@@ -29,7 +29,7 @@ pub(super) fn start_due(tables: &Tables, id: VolumeJobId, now: Timestamp) -> Opt
             let moved = StoredJob::find(tables, job.id)?;
             let received = moved.copies.iter().filter_map(|copy| tables.copy_on(&copy.data, job.target));
             let current: Vec<_> = received.filter(|copy| !copy.is_outdated).collect();
-            // Each move is undone once, also if the way back fails.
+            // Skip volumes whose last job was a move back, so that a failed move back is not repeated.
             let copy = *current
                 .first()
                 .filter(|copy| tables.job_of(copy).is_none_or(|last| last.undoes.is_none()))?;

@@ -63,7 +63,8 @@ pub fn start(
             copy.data.name()
         );
     } else if name.is_dump {
-        // The command can change all of these volumes, so all of them are kept.
+        // The command that restores a dump can change all volumes that are backed up together, so the
+        // job keeps all of them.
         stored.copies = backup::volumes_together(tables, &copy);
         stored.copies.iter().try_for_each(|copy| check_nothing_is_hidden(tables, copy))?;
     } else if name.volumes.len() > 1 {
@@ -139,7 +140,7 @@ pub(super) fn keep(
     for copy in &stored.copies {
         let Some(name) = kept_name(copy, began_at) else { continue };
         let data = LocalData::Volume(name.clone());
-        // The leader repeats a step whose outcome is unknown.
+        // The kept volume may be recorded already, because the leader repeats a step whose outcome is unknown.
         if tables.copy_on(&data, copy.node).is_none() {
             job.kept.push(name);
             changes.push(ProposedChange::VolumeCopy(ObjectWrite::create(VolumeCopy {

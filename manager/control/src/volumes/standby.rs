@@ -66,7 +66,7 @@ pub(super) fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
             standbys.filter_map(|standby| standby.copied_at).max().map_or(job.since, |at| at.plus(interval))
         }
         Some(job) => job.since.plus(interval.min(RETRY_PAUSE)),
-        // The first task often initializes the volume.
+        // Delay the first standby copy, because the first task often still has to initialize the volume.
         None => copy.meta.updated_at.plus(interval.min(RETRY_PAUSE)),
     };
     Some(copy.standby_failure.as_ref().map_or(due, |failure| due.max(retry_at(failure, interval))))

@@ -168,7 +168,7 @@ impl Topic for VolumeJobControl {
                 .extend(Some(volumes::remove_obsolete(tables)).filter(|changes| !changes.is_empty()));
             self.next_start = volumes::next_start(tables, view.wall);
         }
-        // The effects continue in the decision after the write.
+        // Decide again after the proposals are written, because the volume jobs only continue in that next decision.
         self.is_dirty = !decision.proposals.is_empty();
         decision
     }

@@ -31,7 +31,7 @@ impl JobRunner {
         let folder = format!("{}/", name.folder());
         // The service is not interrupted for a target that is unavailable.
         storage.list(&folder).await?;
-        // Backups of the wrong data would displace the good ones.
+        // Verify the stamp of each volume first, because backups of the wrong data would displace good backups.
         for copy in &stored.copies {
             let found = inspect_data(&*self.host, copy.node, copy.data.clone(), false).await?;
             copy.expected.check(found).map_err(|fault| anyhow!("the {} {fault}", copy.data))?;
@@ -71,7 +71,8 @@ impl JobRunner {
             let pruned = self
                 .prune(&storage, stored, &name, backups.into_iter().map(|(name, _)| name).collect())
                 .await;
-            // Credentials that cannot delete protect the backups, so this is no failure.
+            // A failure to delete old backups does not fail the job, because credentials may
+            // deliberately lack that permission.
             if let Err(reason) = pruned {
                 tracing::warn!(backup = %name, reason = format!("{reason:#}"), "old backups not deleted");
             }
@@ -140,7 +141,8 @@ impl JobRunner {
         } else {
             self.follow(&mut node, VolumeReport::Ready, stored).await?;
             self.stop_tasks().await?;
-            // The record comes first, because the node can also complete the replacement after this job has failed.
+            // Record the volumes that keep the old content before the node proceeds, because the node can complete the
+            // restore even after this job has failed.
             self.record(JobStep::Keep { began_at }).await;
         }
         node.proceed().await?;

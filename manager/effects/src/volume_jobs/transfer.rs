@@ -50,7 +50,8 @@ impl JobRunner {
             anyhow::Ok(copied_at)
         };
         let copied_at = {
-            // The target is silent until it has everything. `sending` limits this time.
+            // Wait without a timeout, because the target node reports nothing until it has all data.
+            // `sending` limits the wait.
             let mut receiving = std::pin::pin!(target.expect(VolumeReport::Ready, Duration::MAX));
             let mut sending = std::pin::pin!(sending);
             tokio::select! {

@@ -30,7 +30,8 @@ impl ManagerHandle {
         let mut has_targets = self.has_notification_targets.subscribe();
         while has_targets.wait_for(|has_targets| *has_targets).await.is_ok() {
             tokio::time::sleep(CHECK_PERIOD).await;
-            // After a restart, this manager can still regard a failed manager as the leader. Only a read proves the end.
+            // Only a successful read ends the alarm, because a restarted manager can still regard a
+            // failed manager as the leader.
             let has_leader = self.leader().is_some() && (alarm.is_none() || self.read().await.is_ok());
             let before = alarm.clone();
             let tables = self.local_tables();

@@ -70,7 +70,7 @@ fn local_task(table: &TaskTable, task: TaskId) -> Option<LocalTask> {
     let entry = table.entries.get(&task)?;
     let status = table.visible_status(entry);
     let order = entry.desired.borrow();
-    // A task that this node restarts can get other addresses.
+    // A task whose container has exited does not count as started, because a local restart can change its addresses.
     let has_exited = status.container.as_ref().is_some_and(|container| container.exit_code.is_some());
     let has_started = matches!(status.state, TaskState::Starting | TaskState::Running) && !has_exited;
     let is_ready = status.state == TaskState::Running && status.ready;

@@ -127,7 +127,7 @@ pub async fn follow(
     let mut states = EntryReport::new();
     let mut attempts = 0;
     let mut failed_at = Instant::now();
-    // The previous daemon may have left an address.
+    // Always apply the first order, because the previous daemon may have left an entry address on an interface.
     let mut is_first = true;
     let mut interrupted_at = None;
     loop {
@@ -157,7 +157,7 @@ pub async fn follow(
         }
         attempts = if states.values().any(|state| *state == InUse) { attempts + 1 } else { 0 };
         let pause = match duty {
-            // The step itself has waited for a request.
+            // Pause only briefly, because offering an address already includes waiting for another node to request it.
             EntryDuty::Offer if states.values().any(|state| *state == Held) => TAKE_PAUSE,
             EntryDuty::Take | EntryDuty::TakeIfFree if (1..QUICK_ATTEMPTS_MAX).contains(&attempts) => {
                 TAKE_PAUSE

@@ -112,7 +112,7 @@ impl NeighbourSocket {
         if address.is_ipv4() {
             bind(socket.as_raw_fd(), link)?;
         } else {
-            // Receivers only accept the maximum, which proves that no router has forwarded the message.
+            // Neighbour discovery requires a hop limit of 255, which proves that no router has forwarded the message.
             setsockopt(&socket, sockopt::Ipv6MulticastHops, &255)?;
             socket.set_multicast_loop_v6(false)?;
         }

@@ -16,7 +16,7 @@ use super::stamp::STAMP_ATTRIBUTE;
 
 /// Linux's limit for one extended attribute, and for the list of their names.
 const EXTENDED_BYTES_MAX: usize = 64 << 10;
-/// This attribute belongs to the machine, which sets it for each new file.
+/// Extended attribute with a file's SELinux label. It is specific to a machine, which sets it for each new file.
 const SELINUX_LABEL: &[u8] = b"security.selinux";
 
 pub fn read(file: &FileHandle, metadata: &Metadata) -> io::Result<FileAttributes> {

@@ -16,7 +16,7 @@ const SHALLOW_DEPTH_MAX: usize = 16;
 
 /// A folder on the way from the top to the current folder.
 struct EnteredFolder {
-    /// Device and inode.
+    /// Device and inode number of the folder.
     identity: (u64, u64),
     /// The subfolders that are not deleted yet. The last subfolder is being emptied.
     folders: Vec<Vec<u8>>,
@@ -65,7 +65,7 @@ fn delete_files(folder: &FileHandle) -> io::Result<EnteredFolder> {
         let entry = entry?;
         let name = entry.file_name();
         let path = entry.path();
-        // A mount point causes another error, so the walk never enters it.
+        // Removing a mount point fails with an error other than `DirectoryNotEmpty`, so the walk never enters a mount.
         let removed = if entry.file_type()?.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) };
         match unless_missing(removed) {
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {

@@ -23,7 +23,7 @@ pub fn find(folder: &Path) -> io::Result<FoundData> {
         Err(error) => {
             return match error.kind() {
                 io::ErrorKind::NotFound => Ok(FoundData::Missing),
-                // Editors replace single files, so a file would lose its stamp.
+                // A single file gets no stamp, because editors replace files, which would drop the stamp.
                 io::ErrorKind::NotADirectory | io::ErrorKind::PermissionDenied => Ok(FoundData::Unverifiable),
                 _ => Err(error),
             };
@@ -35,7 +35,8 @@ pub fn find(folder: &Path) -> io::Result<FoundData> {
     let mut bytes = [0; STAMP_BYTES_MAX];
     match rustix::fs::getxattr(folder, STAMP_ATTRIBUTE, &mut bytes[..]) {
         Ok(length) => Ok(codec::decode(&bytes[..length]).map_or(FoundData::Unstamped, FoundData::Stamped)),
-        // The mount point of a disk that is not mounted is empty, too.
+        // An empty folder without a stamp counts as missing data, because it can be the mount point of
+        // an unmounted disk.
         Err(Errno::NODATA | Errno::NOTSUP) if is_empty => Ok(FoundData::Missing),
         Err(Errno::NODATA | Errno::RANGE) => Ok(FoundData::Unstamped),
         Err(Errno::NOTSUP) => Ok(FoundData::Unverifiable),

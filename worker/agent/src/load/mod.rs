@@ -48,7 +48,8 @@ pub async fn measure(
         timer.tick().await;
         let before = std::mem::replace(&mut responses, mesh.responses().await);
         let requests = before.as_ref().zip(responses.as_ref()).map(|(before, now)| samples(before, now));
-        // Without a response, this interval has no traffic, and the next one includes it.
+        // If the mesh does not respond, reuse the previous counters. The next interval then includes
+        // this interval's traffic.
         let traffic = mesh.traffic().await.unwrap_or_else(|| meter.before.traffic.clone());
         let processes = agent.running_processes();
         let now = clock.monotonic();

@@ -149,7 +149,8 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
             (false, _) => attached.containers.set_served(served(false)),
             // New containers wait for the next attempt, because their DNS server cannot be changed later.
             (true, true) => attached.containers.set_served([]),
-            // No attempt can succeed, so containers keep the DNS servers of the engine.
+            // Without root privileges, the mesh's rules can never be created, so containers keep the DNS
+            // servers of the engine.
             (true, false) => attached.containers.set_served(served(false).map(|(at, _)| (at, false))),
         }
         attached.processes.set_served(served(true));

@@ -49,7 +49,7 @@ async fn open_over_quic(
     request: MeshRequest,
     mut local: TransportStream,
 ) -> Option<()> {
-    // The other node would grant this access because of the daemon's certificate.
+    // Never relay a request for manager access: the remote node would grant it because of this daemon's certificate.
     if request.access == MeshAccess::Manager {
         return None;
     }

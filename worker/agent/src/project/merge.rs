@@ -41,7 +41,7 @@ pub struct FolderMerge<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EntryOnDisk {
     Missing,
-    /// The entry has the content of one of both versions, so replacing it loses nothing.
+    /// The file on disk matches the previous or the new version of the project, so replacing it loses nothing.
     OfProject,
     OfTask,
 }
@@ -98,7 +98,7 @@ impl<'a> FolderMerge<'a> {
             return self.move_files(folder, staging);
         }
         unpack(archive, blobs, staging)?;
-        // Unpacking can take seconds, in which tasks continue to write.
+        // Plan the merge again, because unpacking can take seconds, in which tasks continue to write to the folder.
         Self::plan(folder, self.base, self.next)?.move_files(folder, staging)?;
         remove(staging)
     }
@@ -170,7 +170,7 @@ fn set_aside(entry: &Path, aside: &Path, path: &str) -> io::Result<()> {
         return Ok(());
     }
     fs::DirBuilder::new().recursive(true).mode(0o700).create(aside)?;
-    // An entry that was set aside earlier can be a link.
+    // Open the path one component at a time, because an entry that was set aside earlier can be a symbolic link.
     let mut parent = FileHandle::open(aside)?;
     let mut rest = path;
     while let Some((name, below)) = rest.split_once('/') {

@@ -43,7 +43,7 @@ pub fn unpack(archive: &ProjectArchive, blobs: &BlobFolder, top: &Path) -> io::R
         let group = is_root.then_some(entry.group);
         let mode = match entry.content {
             ProjectContent::Folder if is_root => entry.mode & FOLDER_MODE_MASK,
-            // Otherwise, the daemon could not delete the content.
+            // A daemon without root privileges needs full owner permissions on a folder to delete its content later.
             ProjectContent::Folder => (entry.mode & FOLDER_MODE_MASK) | 0o700,
             ProjectContent::File(_) | ProjectContent::StoredFile { .. } => entry.mode & FILE_MODE_MASK,
             ProjectContent::Link(_) => {

@@ -87,7 +87,8 @@ pub fn update_volume(
     let writes_files = merge.writes_files();
     if let Some(blobs) = blobs {
         merge.apply(data, &staging(data), &archive, blobs)?;
-        // An untracked file stays in the volume, and the next checkout can contain it again.
+        // Keep the records of untracked files, up to a limit. They stay in the volume, and a later
+        // deployment can contain them.
         let has_room = applied.files.len() <= 2 * ARCHIVE_ENTRIES_MAX;
         applied.files.retain(|_, entry| entry.role != FileRole::Code && has_room);
         applied.files.extend(files);

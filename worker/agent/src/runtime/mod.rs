@@ -65,7 +65,8 @@ pub struct TaskSetup {
     /// Secrets and configs of the task. Empty after the task has ended, and as long as this node has not received all
     /// of them.
     pub files: Vec<TaskFile>,
-    /// Empty at the same times as `files`.
+    /// Environment variables with the values of secrets. Empty after the task has ended, and until this node has
+    /// received all secrets and configs of the task.
     pub variables: SecretVariables,
     /// Addresses of the task, in the order of its networks. Only set for `prepare`.
     pub addresses: Vec<ClusterAddress>,

@@ -15,7 +15,7 @@ use super::table::{TaskEntry, TaskTable};
 pub struct OtherWriter {
     /// The channel closes when this node has removed the task.
     pub status: watch::Receiver<TaskStatus>,
-    /// Empty if the task is already stopping, so that users have nothing to do.
+    /// Explains the wait to users. Empty if the other task is already stopping, because users then have nothing to do.
     pub reason: String,
 }
 

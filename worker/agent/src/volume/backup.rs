@@ -102,7 +102,7 @@ impl VolumeExchange {
         });
         let produced =
             self.run_command(command, tokio::io::empty(), content, std::future::pending(), order).await;
-        // An error of the file comes first, because it also interrupts the command.
+        // Report an error from writing the backup file first, because such an error also makes the backup command fail.
         let written = writing.await.map_err(io::Error::from)??;
         if produced? == 0 {
             return Err(refused("the backup command has written nothing to its standard output"));

@@ -251,7 +251,7 @@ impl VolumeExchange {
         }
         for volume in self.engine.list_all().await?.into_iter().filter(|volume| volume.is_plain) {
             let folder = VolumeFolder { data: volume.folder };
-            // The paused container may have been stopped in the meantime.
+            // Remove a leftover pause marker, which remains if the paused container has been stopped in the meantime.
             if folder.pause_marker().exists() {
                 remove(&folder.pause_marker())?;
             }

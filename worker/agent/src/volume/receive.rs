@@ -121,7 +121,8 @@ impl VolumeExchange {
                     incoming: start.stamps.get(index).copied().flatten(),
                     is_new,
                 });
-                // Operators could otherwise read a volume of the admins through its copy, or fill such a volume.
+                // The source and target volumes must have the same owner, so that operators cannot read or fill an
+                // admin's volume.
                 if volume.labels.get(VOLUME_OWNER_LABEL) != owner.as_ref() {
                     return Err(refused(format!(
                         "the volume {name} on the target has another owner than the source. Remove the volume on the \
@@ -232,7 +233,8 @@ fn unpack(
         let mut unpacker = FolderUnpacker::create(&folder.incoming())?;
         unpacker.check_space(start.total_bytes)?;
         let mut send_base = |record| send(UnpackEvent::Base(record));
-        // The source only gets names and digests of an earlier state of its own data.
+        // Send file names and digests to the source node only if the existing volume is an earlier state
+        // of the source's data.
         if folder.is_sealed(*history)? {
             base::copy(&folder.data, &mut unpacker, start.base_records_max, &mut send_base)?;
         }

@@ -119,7 +119,7 @@ fn carry_out(plan: &[PlannedVolume]) -> io::Result<()> {
         plan.iter().try_for_each(|volume| volume.select(false))?;
         return remove_plan(plan).and(Err(error));
     }
-    // An error must not skip a volume, because its incoming folder is removed later.
+    // Keep the old content of every volume even after an error, because a later cleanup removes the incoming folders.
     let kept: Vec<_> = plan.iter().map(PlannedVolume::keep_old).collect();
     remove_plan(plan)?;
     kept.into_iter().collect()
@@ -127,7 +127,7 @@ fn carry_out(plan: &[PlannedVolume]) -> io::Result<()> {
 
 fn move_folder(from: &Path, to: &VolumeFolder) -> io::Result<()> {
     match fs::rename(from, &to.data) {
-        // A volume can have a disk of its own.
+        // Copy the files if renaming is impossible because the volume is on a separate disk.
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
             to.remove_incoming()?;
             HelperPacker::new(from).pass(PackPass::Last, &mut FolderUnpacker::create(&to.incoming())?)?;

@@ -169,7 +169,8 @@ impl VolumeExchange {
             self.check_unused(name).await?;
             self.check_anonymous(name).await?;
         }
-        // The seal comes first, so that it never covers a change that the target has not received.
+        // Seal the volumes before sending the last changes, so that a seal never covers a change that
+        // the target node lacks.
         for (folder, (name, history)) in folders.into_iter().zip(transfer.volumes.clone()) {
             // A volume must be able to leave a full disk.
             if let Err(error) = blocking(move || folder.seal(history)).await {

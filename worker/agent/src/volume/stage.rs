@@ -47,7 +47,7 @@ impl VolumeExchange {
         let all = folders.to_vec();
         let unpacking = tokio::task::spawn_blocking(move || unpack(&all, far));
         let packed = self.send_passes(names, folders, mode, outgoing, order).await;
-        // An error of the copy comes first, because it also interrupts the passes.
+        // Report an error from writing the local copy first, because such an error also makes `send_passes` fail.
         unpacking.await.map_err(io::Error::from)??;
         packed
     }
@@ -64,7 +64,8 @@ impl VolumeExchange {
         let live = async {
             for folder in folders {
                 let bytes = progress.survey(folder.data.clone()).await?.disk_bytes;
-                // All copies exist at the same time.
+                // Check the free space for the sum of the volumes, because their temporary copies all
+                // exist at the same time.
                 let earlier_bytes = progress.total_bytes.fetch_add(bytes, Relaxed);
                 check_space(&folder.data, earlier_bytes.saturating_add(bytes))?;
             }

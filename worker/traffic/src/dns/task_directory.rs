@@ -72,7 +72,8 @@ impl TaskDirectory {
             return;
         }
         for address in known.addresses.remove(&task).unwrap_or_default() {
-            // The address may already belong to another task.
+            // Remove an old address only if it still maps to this task, because another task may have
+            // received it already.
             if known.tasks.get(&address) == Some(&task) {
                 known.tasks.remove(&address);
             }

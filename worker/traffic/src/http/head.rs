@@ -113,7 +113,8 @@ fn plain_path(path: &str) -> Option<String> {
 
 /// Returns the path without a prefix, or `None` if the rest is ambiguous.
 pub fn strip(path: &str, prefix: &str) -> Option<String> {
-    // Otherwise, `/apiadmin` would reach `/admin` without the protection of the route `/api/admin`.
+    // Strip only whole path segments. Stripping `/api` from `/apiadmin` would reach `/admin` without the protection of
+    // the route `/api/admin`.
     let is_segment = |rest: &&str| prefix.ends_with('/') || rest.is_empty() || rest.starts_with('/');
     let rest = format!("/{}", path.strip_prefix(prefix).filter(is_segment)?.trim_start_matches('/'));
     plain_path(&rest).map(|_| rest)

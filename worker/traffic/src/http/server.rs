@@ -187,7 +187,8 @@ async fn serve_http2(
         if let Ok(result) = timeout(HEAD_TIME_MAX, &mut connection).await {
             return result;
         }
-        // This function and the service have one reference each.
+        // The connection is idle if no request has arrived, and only this function and the hyper service
+        // refer to `client`.
         let before = std::mem::replace(&mut requests, client.requests.load(Ordering::Relaxed));
         idle_checks = if before == requests && Arc::strong_count(&client) <= 2 { idle_checks + 1 } else { 0 };
         // The last data of a response can still wait for a slow client, which gets time to receive it.

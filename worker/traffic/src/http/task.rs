@@ -114,7 +114,8 @@ pub(super) async fn send(
         };
         let Ok(mut response) = response else {
             if is_new {
-                // A request with a body also fails if its client disconnects.
+                // Only blame the task for a repeatable request, because a request with a body also fails
+                // if its client disconnects.
                 if is_repeatable {
                     connection.load.set_http_result(way, true);
                 }

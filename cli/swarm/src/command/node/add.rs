@@ -46,10 +46,11 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     anyhow::ensure!(!token.is_empty(), "cannot add nodes: this requires the role admin");
     let cluster = describe_cluster(client).await?;
     let progress = SetupProgress::new();
-    // Raft adds one manager at a time.
+    // The machines join one after the other, because Raft adds one manager at a time.
     for machine in &setup::prepare(&args.machines, SetupGoal::Join(&cluster), args.yes, &progress).await? {
         let host = machine.server.address.to_string();
-        // A member can report the ID of any node, so the context does not store its address.
+        // A machine that claims to be a member already could report any node ID, so its address is not
+        // stored in the context.
         if let Some(node) = cluster.nodes.iter().find(|node| node.id == machine.report.node_id) {
             progress.show(
                 machine,

@@ -99,7 +99,8 @@ async fn wait(client: &ApiClient) -> anyhow::Result<()> {
         match client.get::<RebootStatus>(PATH).await {
             Ok(RebootStatus { state, nodes, failure }) => {
                 responded_at = SystemClock.monotonic();
-                // A late --cancel removes the remaining nodes.
+                // A shorter list of nodes means that the reboot was cancelled, because a late --cancel removes the
+                // remaining nodes.
                 let state = if nodes.len() < nodes_max { RebootState::Cancelled } else { state };
                 nodes_max = nodes.len();
                 display.show(

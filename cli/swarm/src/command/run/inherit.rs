@@ -12,12 +12,13 @@ const NAME_BYTES_MAX: usize = 63;
 
 /// Moves a generated name into the stack of a caller that only has one stack. Other names would be refused.
 pub async fn own_stack(client: &ApiClient, name: &mut String) {
-    // If this request fails, the creation of the service reports the reason.
+    // Ignore a failed request, because creating the service reports the error later.
     let caller: CallerInfo = client.get("/swarm/x/caller").await.unwrap_or_default();
     if let [stack] = caller.stacks.as_slice()
         && !stack.contains('*')
     {
-        // The random part is at the end, and all characters are ASCII.
+        // Cut a long name at the front, because its random part is at the end. The name is ASCII, so any
+        // offset is valid.
         let excess = (stack.len() + 1 + name.len()).saturating_sub(NAME_BYTES_MAX);
         *name = format!("{stack}_{}", name.get(excess..).unwrap_or_default());
     }

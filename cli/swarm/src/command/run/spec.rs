@@ -148,7 +148,8 @@ fn new_spec(
     let name = match &args.name {
         Some(name) => name.clone(),
         None => {
-            // The names in a stack of operators must begin with the stack.
+            // Find the stack of the original service, because names in an operator's stack must begin
+            // with the stack name.
             let stack = original.and_then(|spec| {
                 stack_in_labels(&spec.labels).or_else(|| Some(spec.name.rsplit_once('_')?.0))
             });

@@ -118,7 +118,8 @@ async fn build_and_upload(
         build.arguments.insert(0, format!("--platform=linux/{}", image_architecture(other)));
     }
     let id = build_image(None, mode, &build, &folder).await?;
-    // Some builders return a digest that differs from the image ID in the engine.
+    // Also look for the built image by its tag, because some builders return a digest that is not the
+    // engine's image ID.
     let names: Vec<_> = [id].into_iter().chain((mode == BuildMode::Build).then(|| build.tagged())).collect();
     let uploaded = upload::run(client, &names, &folder.0.join("image.tar")).await;
     uploaded.with_context(|| format!("cannot upload the image {}", build.image))
@@ -208,7 +209,8 @@ async fn find_image(
     }
     let built: EngineImage = found
         .with_context(|| format!("the Docker Engine of the manager does not have the new image {name}"))?;
-    // The builder's cache can return an image that a user has built.
+    // The image may have existed before this build, because the builder's cache can return an image that
+    // a user has built.
     let is_new = existing.iter().all(|image| image["Id"] != *built.id);
     record_build(client, &built.id, is_new, &arguments(mode, build)).await;
     Ok(built)

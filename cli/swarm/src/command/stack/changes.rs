@@ -58,7 +58,8 @@ fn combined(messages: &[String]) -> Vec<String> {
     let mut groups: Vec<(Vec<&str>, &str)> = Vec::new();
     for message in messages {
         let (subject, text) = message.split_once(": ").unwrap_or(("", message));
-        // Further lines quote the file at the position.
+        // Group messages by their first line only, because further lines quote the Compose file at each
+        // message's position.
         match groups.iter_mut().find(|(_, other)| other.lines().next() == text.lines().next()) {
             Some((subjects, _)) if subjects.contains(&subject) => {}
             Some((subjects, _)) => subjects.push(subject.strip_prefix("service ").unwrap_or(subject)),

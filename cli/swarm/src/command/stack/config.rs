@@ -43,7 +43,7 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         let mut remarks = Remarks::default();
         project::add_files(None, &name, project, &mut request, false, &mut remarks).await?;
         remarks.print_warnings();
-        // These rules are part of the daemon.
+        // The checks of a deployment are part of the daemon, which is only compiled for Linux.
         #[cfg(target_os = "linux")]
         daemon::check_stack(&name, request, model::time::Clock::now(&system::clock::SystemClock))?;
         loaded

@@ -169,11 +169,12 @@ pub async fn send_converted(
     let ConvertedStack { mut request, builds, project, warnings, .. } = converted;
     let mut remarks = Remarks { warnings, notes: Vec::new() };
     let sent = async {
-        // The commit is optional. `add_files` reports the error if the stack mounts paths.
+        // Ignore Git errors, because recording the commit is optional. `add_files` reports them if the
+        // stack mounts paths.
         let git = GitCheckout::open(project.folder()).unwrap_or_default();
         request.release.person = git::person(project.folder());
         grant::apply(&mut request.services, content.grant)?;
-        // A user can commit while the build runs.
+        // Read the Git commit before building images, because a user can commit while the build runs.
         let commit = git.as_ref().and_then(GitCheckout::commit);
         let mut code = select_code(client, &stack, &builds, content, options, &mut request).await?;
         let built = code.apply(&mut request, commit);
@@ -185,7 +186,7 @@ pub async fn send_converted(
             .await?;
         post(client, content, &stack, request, options, &mut remarks).await
     };
-    // The output begins with the changes, so the remarks wait for the response.
+    // Print warnings here only after a failure. After a success, they join the result, whose changes are printed first.
     let mut result = sent.await.inspect_err(|_| remarks.print_warnings())?;
     result.notes.splice(0..0, remarks.notes);
     result.warnings.splice(0..0, remarks.warnings);
@@ -206,7 +207,8 @@ async fn select_code<'a>(
             code.notes.push("no service has a `build` section, so there is nothing to build".into())
         }
         CodeRequest::Build(BuildMode::List) => {
-            // The plan shows all other changes. A build would also end the mixture that a failure has left.
+            // Keep the deployed images, so that a dry run shows all other changes. Ignore an error about mixed versions
+            // after a failed deployment, because a real build would replace them.
             let _ = code.keep_deployed(request).await;
             code.notes.clear();
             code.build(BuildMode::List, builds).await?;

@@ -24,7 +24,7 @@ pub async fn report(
             print_last_lines(client, &observed.service, &failure.task_id).await;
         }
         let mut cause = observed.seen.verdict.causes.into_iter().next();
-        // The command of the cause only concerns one service, and must not compete with the rollback of the stack.
+        // If the stack can be rolled back, omit the command that the cause suggests, which only fixes one service.
         if let Some(cause) = cause.as_mut().filter(|_| failure.working_revision.is_some()) {
             cause.command = ProblemCommand::default();
         }

@@ -37,7 +37,8 @@ impl LocalFiles {
 
     pub fn content(&self, path: &ProjectPath) -> LocalContent {
         let source = Path::new(&path.source);
-        // Git also ignores the results of builds and certificates, but such folders rarely have a placeholder.
+        // An ignored folder only counts as data if it is shared or has a placeholder file. Git also ignores folders
+        // with build results or certificates, but those rarely have a placeholder.
         let is_for_data = || path.is_shared || PLACEHOLDERS.iter().any(|name| source.join(name).exists());
         let is_ignored = || self.git.as_ref().is_some_and(|git| is_for_data() && git.ignores(source));
         let is_placeholder = || {
@@ -53,7 +54,8 @@ impl LocalFiles {
 
     /// Reads all files of a path.
     pub fn pack(&self, ChosenPath { path, choice, .. }: &ChosenPath) -> Result<PackedPath, PackError> {
-        // A read-only copy is replaced as a whole. Without roles, a commit does not change its archive.
+        // Read-only project files are replaced as a whole, so all of them count as code. Committing a file to Git then
+        // does not change their archive.
         let is_replaced =
             *choice == MountChoice::Files && path.users.iter().all(|(_, mount)| mount.read_only);
         pack(Path::new(&path.source), &self.hollow, |file| {
@@ -67,7 +69,8 @@ impl LocalFiles {
         let role =
             |file: &Path| Some(self.role(file, MountChoice::Data)).filter(|role| *role == FileRole::Code);
         match pack(Path::new(&path.source), &self.hollow, role) {
-            // The folder of a local database often belongs to another user.
+            // Ignore read errors in an untracked path, because the folder of a local database often
+            // belongs to another user.
             Err(_) if !git.tracks(Path::new(&path.source)) => Ok(None),
             packed => packed.map(Some),
         }

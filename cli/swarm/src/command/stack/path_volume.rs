@@ -38,7 +38,7 @@ pub fn plan(
             .map(|digest| (SEED_LABEL.into(), digest)),
     );
     let sent = if chosen.choice == MountChoice::Shared {
-        // As on one machine, all replicas use the same code.
+        // Let all replicas write to the shared volume, so that they use the same code as they would on one machine.
         labels.insert(WRITERS_LABEL.into(), "many".into());
         Some(everything?)
     } else {
@@ -51,7 +51,7 @@ pub fn plan(
             true if code == before => None,
             true if is_filled => tracked,
             false if !has_content(files, chosen) => None,
-            // After `stack rm`, the volume already has its first content.
+            // A volume that is left from before `stack rm` already has its initial data, so send only the tracked code.
             false if is_filled => tracked.filter(|_| code.is_some()),
             _ => Some(everything?),
         }

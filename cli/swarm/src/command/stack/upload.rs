@@ -37,7 +37,8 @@ pub async fn run(client: &ApiClient, names: &[String], file: &Path) -> anyhow::R
     let manifest: Value = serde_json::from_slice(&saved.read(MANIFEST)?)?;
     let config_path = manifest[0]["Config"].as_str().context("the archive has no configuration")?;
     let mut config: Value = serde_json::from_slice(&saved.read(config_path)?)?;
-    // Only the cache of the classic builder needs these fields, and the manager rejects them.
+    // Remove `container_config` and `parent`, which the manager rejects. Only the cache of the classic
+    // builder needs them.
     let fields = config.as_object_mut().context("the configuration is invalid")?;
     fields.retain(|name, _| name != "container_config" && name != "parent");
     let config_text = config.to_string();

@@ -90,7 +90,8 @@ impl<'a> StackWait<'a> {
                 id: id.clone(),
                 name: name.clone(),
                 is_deployed,
-                // The result of the deployment reports a rollback, so this check must accept it.
+                // The check of a service must accept a rollback, because the result of the deployment
+                // already reports it.
                 check: ConvergenceCheck::new(WaitPurpose::RollBack),
                 reported_reason: String::new(),
                 state: String::new(),

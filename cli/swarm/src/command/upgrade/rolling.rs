@@ -37,7 +37,7 @@ pub async fn upgrade(client: &ApiClient, requested: Option<Version>) -> anyhow::
         programs(client, |node| node.spec.availability() == Some(NodeAvailability::Drain)).await?;
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     let mut steps = plan::upgrade(&nodes, &to, requested.is_some())?;
-    // A missing or damaged file must not stop the upgrade halfway.
+    // Download and verify all release files first, so that a missing or damaged file cannot stop the upgrade halfway.
     for step in &steps {
         for version in step.uploads() {
             releases.file(version, &step.node.status.file_suffix).await?;

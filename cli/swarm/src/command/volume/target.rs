@@ -159,7 +159,7 @@ async fn create(args: CreateTargetArgs, client: &ApiClient) -> anyhow::Result<()
         Some(file) => read_key(file)?.public_text(),
         None => args.public_key.unwrap_or_default(),
     };
-    // A private key in this place must not be sent.
+    // Validate the key locally, so that a private key that was passed by mistake is never sent to the cluster.
     PublicBackupKey::parse(&public_key)?;
     let secret_key = args.s3.as_ref().map(|_| prompt::read_secret("Secret access key: ")).transpose()?;
     let [node, folder, url, access_key] =

@@ -87,7 +87,7 @@ pub fn stack_note(before: &Service, change: &ProposedChange) -> Option<String> {
     let ProposedChange::Service(write) = change else { return None };
     let stack = before.spec().labels.get(STACK_LABEL)?;
     let mut next = ServiceSpec::clone(write.value()?.spec());
-    // Deployments keep these settings.
+    // Ignore `force_update` and registry credentials in the comparison, because a stack deployment does not undo them.
     next.task.force_update = before.spec().task.force_update;
     next.task.registry_auth.clone_from(&before.spec().task.registry_auth);
     (next != **before.spec()).then(|| {

@@ -133,7 +133,8 @@ pub fn resolve(tables: &Tables, task: &mut TaskSpec, before: Option<&TaskSpec>) 
             match kept.filter(|kept| payload.version(kept.version).is_some()) {
                 Some(kept) => {
                     reference.version = kept.version;
-                    // `kept` can be a file with the same secret. A variable only changes with a new task.
+                    // Only a secret in a file inherits `refresh` from the earlier reference `kept`. A secret in an
+                    // environment variable only changes with a new task.
                     if reference.target.as_deref().and_then(target_variable).is_none() {
                         reference.refresh = reference.refresh.take().or_else(|| kept.refresh.clone());
                     }

@@ -70,7 +70,8 @@ fn record_copy(pass: &mut PlanningPass, task: &Task, service: &Service, data: Lo
         Some(copy) => VolumeCopy::clone(copy),
         None if !may_be_lost && placement::is_elsewhere(pass.tables(), service, task, &data, node) => return,
         None => VolumeCopy {
-            // The report of a dropped replacement can arrive late.
+            // A stopped replacement task can report its volume late. That copy is outdated if the slot's
+            // data is on another node.
             is_outdated: !task.should_run()
                 && placement::is_elsewhere(pass.tables(), service, task, &data, node),
             ..VolumeCopy::new(VolumeCopyId::generate(pass.random), data.clone(), node)

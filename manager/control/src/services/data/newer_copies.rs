@@ -34,7 +34,8 @@ pub(crate) fn confirm_copies(pass: &mut PlanningPass, has_changes: bool) {
     {
         return;
     }
-    // A job that was active in the backup has postponed the comparison.
+    // Compare the stamps of all nodes again: a volume job that was active in the cluster backup may have
+    // postponed the check.
     let nodes = pass.tables().nodes.iter().map(|node| node.id).collect();
     check_nodes(pass, &nodes);
     let tables = pass.tables();
@@ -64,7 +65,7 @@ pub(crate) fn check_nodes(pass: &mut PlanningPass, nodes: &BTreeSet<NodeId>) {
 }
 
 fn check_volume(pass: &mut PlanningPass, node: NodeId, data: &LocalData, stamp: &DataStamp) {
-    // A job issues generations that it only records at its end.
+    // Skip copies with an active volume job, because the job writes new generations that it only records at its end.
     let is_superseded = |copy: &VolumeCopy| {
         !copy.is_outdated && pass.tables().active_job(copy).is_none() && copy.expected.is_superseded_by(stamp)
     };
@@ -86,7 +87,8 @@ fn check_volume(pass: &mut PlanningPass, node: NodeId, data: &LocalData, stamp: 
         Some(copy) => VolumeCopy::clone(copy),
         None => VolumeCopy::new(VolumeCopyId::generate(pass.random), data.clone(), node),
     };
-    // Tasks may have written to the old copy since the restore, so the new one must not replace it.
+    // Give the newer copy a separate history, so that it never overwrites the old copy. Tasks may have written to the
+    // old copy since the cluster was restored.
     new.revive(pass.random.next_u64());
     new.hostname = pass.tables().hostname_or_id(node);
     new.users = old.users.clone();

@@ -52,7 +52,8 @@ pub(crate) fn can_stop_tasks(service: &Service) -> bool {
 pub(crate) fn replace_task(pass: &mut PlanningPass, task: &Task, reason: &str) {
     let task = pass.tables().main_task_or_self(task).clone();
     let Some(service) = pass.tables().services.get(task.service).cloned() else { return };
-    // Tasks of other modes make the move fail (`rules`).
+    // Skip services whose mode does not permit stopping tasks. Their tasks make a volume move fail
+    // instead (see `rules`).
     if service.removed || !task.should_run() || task.main_task().is_some() || !can_stop_tasks(&service) {
         return;
     }

@@ -359,7 +359,7 @@ impl Planner {
         let has_returned_node = self.rebalance_soon.remove(&id) && overlap::may_move_back(pass, context);
         if is_requested || has_returned_node {
             self.update_placement_from_draft(pass);
-            // Tasks with data stay on their nodes.
+            // Do not rebalance services with local data, because their tasks must stay on the nodes that store it.
             if !placement::has_data(pass.tables(), &context.service) {
                 self.pending_moves.rebalance.extend(rebalance::crowded(pass, context, &self.placement));
             }

@@ -72,7 +72,8 @@ pub(crate) fn next_command(
 }
 
 pub(crate) fn stop_foreign_writer(tables: &Tables, task: &Task) -> Option<ProblemCommand> {
-    // The node has chosen the name, and users copy the command. Containers and volumes permit the same characters.
+    // Validate the container name, because it comes from a node and ends up in a command that users copy. Names of
+    // containers and volumes permit the same characters.
     let writer = task.status.foreign_writer.as_ref().filter(|writer| is_volume_name(&writer.container))?;
     let node = node_reference(tables, tables.nodes.get(task.node?)?);
     Some(command(&format!("Fix on {node}"), writer.stop_command()))
@@ -152,7 +153,8 @@ fn other_constraints(service: &Service) -> ProblemCommand {
     let options = |name: &str, values: &[String]| {
         values.iter().map(|value| format!("{name} {value}")).collect::<Vec<_>>().join(" ")
     };
-    // Operators choose the constraints, and other users copy the command.
+    // Only suggest constraints that are safe in shell quotes, because operators write them and other
+    // users copy the command.
     let is_quotable = constraints.iter().all(|text| !text.contains(|c: char| c == '\'' || c.is_control()));
     match labels {
         Some(labels) => command("Fix", format!("swarm node update {} NODE", options("--label-add", &labels))),

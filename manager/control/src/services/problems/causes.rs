@@ -214,7 +214,7 @@ impl<'a> CauseFinder<'a> {
                     service.current.at,
                 )
             },
-            // All nodes can be drained on purpose.
+            // The lack of a node does not count as lasting, because an admin can drain all nodes on purpose.
             is_lasting: false,
             needs_action: waited >= CONVERGE_BLOCKED_MAX,
             is_past: false,

@@ -54,7 +54,7 @@ pub(crate) fn summary(fault: TaskFault, tasks: usize, total: usize, reason: &str
         }
     };
     let verb = if tasks == 1 { one } else { many };
-    // The reason of these faults would only repeat the verb.
+    // Omit the reason for failing health checks and lack of memory, because it would only repeat `verb`.
     let reason =
         if matches!(fault, TaskFault::FailingHealthCheck | TaskFault::OutOfMemory) { "" } else { reason };
     let separator = if reason.is_empty() { "" } else { ": " };

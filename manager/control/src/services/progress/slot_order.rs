@@ -58,7 +58,7 @@ pub(crate) fn next_replacement(
     });
     let next = match not_ready.is_empty() {
         true if !is_busy => candidates.last().copied(),
-        // Replacing an unfinished replacement again stops no further task.
+        // A slot that is already being replaced need not wait, because replacing its task again stops no further task.
         true => replacement
             .outdated
             .first()
@@ -105,7 +105,8 @@ fn show_awaited_slot(pass: &mut PlanningPass, context: &mut ServiceContext, slot
 fn last_change(pass: &PlanningPass, context: &ServiceContext) -> Timestamp {
     let tasks = pass.tables().tasks_of_service(context.service.id);
     let times = tasks.filter(|task| task.should_run() && !is_restart(task)).map(|task| {
-        // Each restart of a member changes the readiness of its main task.
+        // Use the creation time of a task whose group members have restarted, because each restart
+        // updates the task's status.
         let has_restarts = pass.tables().member_tasks(task).any(|member| is_restart(member));
         if has_restarts { task.meta.created_at } else { task.status.applied_at }
     });

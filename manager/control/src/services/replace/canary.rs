@@ -143,7 +143,7 @@ pub(crate) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext) {
     if context.split().is_none() {
         return pass.wake(now, WakeTarget::Service(id)); // `prepare` ends the rollout
     }
-    // Without replicas, there is nothing to compare. This must not promote a version that has failed or is paused.
+    // A rollout without replicas has nothing to compare and skips its steps, unless it has failed or is paused.
     let is_stopped = context.phase().is_held() || matches!(status.phase, RolloutPhase::Failed(_));
     let Some(policy) =
         RolloutPolicy::of(context.service.spec()).filter(|policy| policy.replicas > 0 || is_stopped)

@@ -54,7 +54,8 @@ pub(crate) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slo
         pass.draft.edit_task(new.id, |task| task.is_unproven = is_unproven);
     }
     if let Some(stays) = stays {
-        // Two tasks that run at the same time both count towards the limit of their node.
+        // With a limit of replicas per node, the old and the new task both count towards it if they run
+        // at the same time.
         let has_limit = context.service.spec().task.placement.replicas_max_per_node > 0;
         let is_being_replaced = !has_limit || waits_for_stop(pass.tables(), &context.service, &new);
         pass.draft.edit_task(stays, |task| task.is_being_replaced = is_being_replaced);
@@ -95,14 +96,15 @@ fn make_room(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, 
         return false; // a rollback or a further update replaces the successor
     }
     if new.status.state == TaskState::New {
-        // Unless the service waits for another one, the task needs the address of its predecessor.
+        // The new task is waiting for the address of the old task, unless its service is waiting for another service.
         return context.service.waiting.is_none();
     }
     if is_current(pass, context, old) {
         return true; // the old task must leave its node
     }
     if pass.node_state(old) == TaskNodeState::Draining {
-        // The new spec may be the reason why no node fits. The drain then waits for a correction.
+        // With start-first order, the old task stays on the draining node until the spec is corrected, because the new
+        // spec may be why no node fits.
         return !starts_first(pass, context);
     }
     if let Some(placement) = placement::in_place_of(pass.tables(), &context.service, new, old) {

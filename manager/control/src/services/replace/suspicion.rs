@@ -42,7 +42,7 @@ pub(crate) fn resolve(pass: &mut PlanningPass, context: &mut ServiceContext, slo
             let serves = new.is_serving() && !lacks_listener(pass.tables(), &context.service, new, &task);
             serves || new.status.state == TaskState::Complete
         };
-        // Without a waiting replacement, the run of a job may have ended.
+        // A job's task without a replacement is no longer needed, because the run of the job may have ended.
         let is_job = context.mode().runs_to_completion();
         let is_run_over = is_job && replacements.is_empty();
         let is_useful =
@@ -118,13 +118,15 @@ fn reinstate(pass: &mut PlanningPass, context: &ServiceContext, task: &Task, rep
     };
     pass.draft.set_task(task.clone());
 
-    // A replacement may have started with empty anonymous volumes, which then became the current ones.
+    // Record the volumes of the reinstated task and its group again. A replacement may have started with empty
+    // anonymous volumes, which then became the current copies.
     let members: Vec<_> =
         pass.tables().member_tasks(&task).filter(|member| member.should_run()).cloned().collect();
     for task in members.iter().map(|member| &**member).chain([&task]) {
         locations::record_task(pass, task);
     }
-    // The spec and the labels of the node can have changed in the meantime.
+    // Check the node and the service again, because node labels and the spec can have changed while the
+    // task counted as lost.
     if let Some(node) = task.node {
         pass.wake(pass.now, WakeTarget::Node(node));
     }

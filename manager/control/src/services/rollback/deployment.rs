@@ -229,7 +229,8 @@ pub(crate) fn rollback_target(tables: &Tables, service: &Service) -> Option<u64>
     let before_deployment = first_undone_spec(tables, service).and_then(|first| {
         let is_candidate = |version: &ServiceSpecVersion| version.number < first && is_allowed(version);
         let working = service.last_working_version_if(is_candidate);
-        // A spec that has replaced no task had no update that could mark it as working.
+        // Also accept specs with the same tasks as the last working spec. They caused no update that
+        // could mark them as working.
         let is_alike = |version: &ServiceSpecVersion| {
             working.is_none_or(|working| has_same_tasks(&version.spec, &working.spec))
         };

@@ -69,7 +69,8 @@ impl TaskHold {
         let start_at = task.start_at.unwrap_or(now);
         let until = start_at.plus(PREDECESSOR_WAIT);
         let others = || tables.tasks_of_slot(task.service, task.slot).filter(|other| other.id != task.id);
-        // A member starts with its main task, which has already waited for the group before it.
+        // A group member need not wait for a running predecessor, because its main task has already
+        // waited for the old group.
         let main = task.main_task().and_then(|main| tables.tasks.get(main));
         let has_wanted = main.is_none() && others().any(|other| other.should_run());
         let has_stopping = others().any(|other| !other.should_run() && is_alive(tables, other));

@@ -49,7 +49,7 @@ pub(crate) fn may_move_back(pass: &PlanningPass, context: &ServiceContext) -> bo
 
 /// Returns `true` if nothing but the default order keeps two tasks of a slot from running on different nodes at the same time.
 pub(crate) fn can_overlap(pass: &PlanningPass, context: &ServiceContext) -> bool {
-    // Shared storage does not count as data.
+    // Check for writable mounts separately, because `OrderReason` does not count shared storage as data.
     let writes = |service: &Service| !mounted_for_writing(service.spec(), service.id, 1).is_empty();
     !writes(&context.service)
         && !pass.tables().others_in_group(&context.service).any(|member| writes(member))

@@ -46,7 +46,8 @@ pub(crate) fn advance(
             begin(pass, context, replacement)
         }
         ServicePhase::Rolling | ServicePhase::RollingBack => count_slots(pass, context, replacement),
-        // Tasks only move to other nodes, or get other members.
+        // There is no update to begin or count: tasks are only replaced to move them, or to change the
+        // members of their group.
         ServicePhase::Steady | ServicePhase::Waiting | ServicePhase::Paused => {}
     }
     failure::check_deadline(pass, context, replacement);
@@ -109,7 +110,7 @@ fn proven_specs(
 ) -> Vec<u64> {
     let service = &context.service;
     let mut serving: BTreeMap<u64, usize> = BTreeMap::new();
-    // The withdrawn tasks of an earlier rollout prove nothing.
+    // With rollouts, ignore tasks that are stopping, because withdrawn tasks do not prove that their spec works.
     let has_rollouts = RolloutPolicy::of(service.spec()).is_some() || service.rollout.is_some();
     let counts = |task: &Task| task.is_serving() && (task.should_run() || !has_rollouts);
     for task in pass.tables().tasks_of_service(service.id).filter(|task| counts(task)) {

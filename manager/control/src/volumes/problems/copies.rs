@@ -28,7 +28,8 @@ pub(crate) fn lost_copies(view: &ProblemView<'_>) -> Vec<Problem> {
         if !inventory.is_complete || view.now < since || !matches!(copy.data, LocalData::Volume(_)) {
             return None;
         }
-        // The report can be older than the last job or the last start, so only a missing stamp is certain.
+        // Only a missing stamp proves a loss. A different stamp does not, because the node's inventory can predate the
+        // last volume job or task start.
         let is_lost =
             inventory.stamp_of(&copy.data).is_none() && copy.expected.check(FoundData::Missing).is_err();
         let mut services = copy.users.keys().filter_map(|name| tables.service_by_name(name));

@@ -102,7 +102,8 @@ impl TaskRunner {
 
     async fn restart(&mut self, runtime: &dyn TaskRuntime) -> Result<(), RunError> {
         let setup = self.setup.clone().map_err(RunError::Fatal)?;
-        // A container keeps its secrets and configs, which a restarted daemon no longer has.
+        // A missing secret or config only prevents the restart of a process. A container keeps these files, even if a
+        // restarted daemon no longer has them.
         if self.problem.is_some() && !self.is_container() {
             return Err(RunError::Temporary("a secret or config is missing".into()));
         }

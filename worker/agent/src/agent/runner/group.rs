@@ -79,7 +79,7 @@ impl TaskRunner {
         self.shared.table_changes.notify_waiters();
         let grace = self.shared.table().longest_grace_period_in_group(self.main_task().unwrap_or(self.task));
         let limit = grace.saturating_mul(GRACE_PERIODS_PER_STOP).saturating_add(STOP_ORDER_WAIT);
-        // After the limit, the task stops out of order.
+        // After `limit`, the task stops even if it is not yet its turn within its group.
         let _ = timeout(limit, wait_until(&self.shared, |table| table.is_next_to_stop(self.task))).await;
     }
 }

@@ -36,7 +36,7 @@ impl ProbedHealth {
     /// Returns `None` if the task has no such check.
     pub fn of(desired: &DesiredTask, state: TaskState) -> Option<Self> {
         desired.spec.service_labels.policy().health.probe()?;
-        // A task only reaches this state after a successful check.
+        // A task in the state `Running` has already passed a health check, so it starts as healthy.
         let current = if state == TaskState::Running { TaskHealth::Healthy } else { TaskHealth::Starting };
         let settings = desired.spec.task.container.health.clone().unwrap_or_default();
         let checks = HealthChecks::new(&settings, current.clone());

@@ -46,7 +46,8 @@ impl TaskRunner {
                     table.routes.iter().filter(|route| route.service == service).map(|route| route.port),
                 );
                 if ports.is_empty() {
-                    // A service can get a route without new tasks.
+                    // Wait for a change of the HTTP routes, because a service can get a route while its
+                    // tasks keep running.
                     if http.changed().await.is_err() {
                         return std::future::pending().await;
                     }

@@ -26,7 +26,7 @@ use crate::agent::AgentState;
 use crate::runtime::TaskRuntime;
 use crate::runtime::first_checks::first_pause;
 
-/// Many applications load their code during the first request.
+/// How long to wait for a task's HTTP response. Many applications load their code during the first request.
 const RESPONSE_WAIT: Duration = Duration::from_secs(15);
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Age after which a task with an open port gets no further requests. Some programs never respond well to them.

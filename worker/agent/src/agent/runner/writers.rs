@@ -25,7 +25,8 @@ impl TaskRunner {
     /// the same files would destroy them. Returns `false` without waiting if there is no such task.
     pub(super) async fn waited_for_writer(&mut self) -> bool {
         let Some(OtherWriter { status: mut other, reason }) = self.shared.claim_data(self.task) else {
-            // The lease reports its own reason with this cause.
+            // Keep the `WaitingForData` error of a task that needs a lease, because waiting for the
+            // lease reports the same cause.
             if !self.needs_lease() {
                 self.clear_error(TaskCause::WaitingForData);
             }

@@ -30,7 +30,8 @@ pub fn main() -> ExitCode {
     let run = || {
         let folder = FileHandle::from(io::stdin().as_fd().try_clone_to_owned()?);
         let socket = UnixStream::from(io::stdout().as_fd().try_clone_to_owned()?);
-        // The helper has no log. If the kernel lacks Landlock or seccomp, the traffic process logs the warning.
+        // Ignore the result of `confine`, because this helper process has no log. If the kernel lacks Landlock or
+        // seccomp, the traffic process logs a warning.
         serve(&folder, socket, |confinement| drop(confine(confinement, &[folder.as_fd()])))
     };
     if run().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

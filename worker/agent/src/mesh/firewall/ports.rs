@@ -42,7 +42,8 @@ impl PortProbe {
         });
         let namespace = namespace.await?;
         let path = format!("/proc/{}/fd/{}", std::process::id(), namespace.as_raw_fd());
-        // Clouds use link-local addresses from 169.254.169.0 upwards.
+        // Derive link-local addresses for the probe from the node ID. Stay below 169.254.169.0, where
+        // those of clouds begin.
         let [third, fourth, ..] = node.0.to_le_bytes();
         let [own, other] = [1, 2].map(|host| Ipv4Addr::new(169, 254, 1 + third % 128, fourth & !3 | host));
         let name = format!("sp{}", node.short());

@@ -233,7 +233,7 @@ impl Script {
         // immediately. This rule does not use `tcp reset`, because the kernel sends it from the wrong address at a
         // bridge. The client of a TCP connection can therefore get the error a second later.
         script.rule("socket transparent 0 reject");
-        // The redirection of a running `ping` outlives its target.
+        // Reject pings too, because a running `ping` stays redirected after its target has been removed.
         script.rule(format!("{PING} reject"));
         script.end();
         script

@@ -29,7 +29,7 @@ pub fn open(sockets: &dyn TaskApiSockets, setup: &TaskSetup) -> Result<TaskSetup
         let Some(role) = mount.granted_role() else { continue };
         mount.source = sockets.open(TaskGrant { task: setup.task, role })?.to_string_lossy().into();
         mount.bind = None;
-        // A connection needs no write access to the mount.
+        // Connecting to a Unix socket also works through a read-only mount.
         mount.read_only = true;
     }
     Ok(setup)

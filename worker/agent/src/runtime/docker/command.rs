@@ -137,7 +137,8 @@ impl NamedVolumes {
             never = feeding => never,
             value = stop => Ok(Some(value)),
         };
-        // The input is still open, so that a killed command cannot take a part of it for all of it.
+        // Kill the command while its standard input is still open, so that it cannot mistake truncated input for
+        // complete input.
         let kill = async {
             match String::from_utf8_lossy(&first_line).trim_end().parse::<u32>() {
                 Ok(group @ 2..) => kill_group(&client, &container, group).await,

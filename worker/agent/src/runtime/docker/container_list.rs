@@ -36,7 +36,8 @@ pub async fn list_filtered(
                 message: refusal(response).await,
             });
         }
-        // With a size limit, the labels of one image could make the list fail, too.
+        // Read the response without a size limit, so that one image with huge labels cannot make the
+        // whole container list fail.
         Ok(http_client::receive(response, usize::MAX).await.map_err(io::Error::other)?.into_body())
     };
     let body = engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, list).await?;

@@ -53,7 +53,8 @@ impl TaskContainers {
             }
             self.known.forget(task);
         }
-        // The container of a task can have any further label, also that of an attachment.
+        // Check the owner of each match, because a task's container can have any extra label, even that
+        // of a network attachment.
         let listed = container_list::list_filtered(&self.engine, filter).await?.into_iter();
         for listed in listed
             .filter(|listed| names::watching_task(listed.labels.as_ref(), self.known.node) == Some(task))
@@ -241,7 +242,8 @@ impl TaskContainers {
             let found = self.inspect(&id).await?;
             let disposable = found.as_ref().filter(|found| volumes::are_disposable(found));
             let inherited = disposable.map(volumes::inherited_volumes).unwrap_or_default();
-            // The new volumes of a container that has never run only contain files of its image.
+            // Also remove the new anonymous volumes of a container that has never run, because they only
+            // contain files of its image.
             let has_never_run =
                 found.as_ref().is_some_and(|found| stage(found) == Ok(ContainerStage::Created));
             let with_volumes = disposable.is_some() || has_never_run;

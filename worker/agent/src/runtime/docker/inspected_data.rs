@@ -35,7 +35,8 @@ impl InspectedData {
             LocalData::Folder(path) => PathBuf::from(path),
             LocalData::Volume(name) => match engine.find(name).await? {
                 None => return without_folder(FoundData::Missing),
-                // The engine can see another file system than the daemon.
+                // A volume's folder that the daemon cannot find may still exist, because the engine can
+                // see another file system.
                 Some(volume) if !volume.is_plain || !volume.folder.exists() => {
                     return without_folder(FoundData::Unverifiable);
                 }

@@ -34,7 +34,7 @@ pub async fn was_interrupted(
     if !own.is_empty() || containers.known.was_witnessed(task) {
         return Ok(own.iter().any(|event| is_stop_signal(found, event)));
     }
-    // Either the engine was restarted, or later events have displaced those of the container.
+    // The engine has no events for the container: either the engine was restarted, or later events have displaced them.
     Ok(!is_job
         || events_since(&containers.engine, started_at, HashMap::new())
             .await?

@@ -47,7 +47,7 @@ async fn iptables(action: &str, interface: &str) -> anyhow::Result<()> {
 /// Removes the tables `table`, including the one in which the mesh redirects connections of the containers.
 pub async fn remove(table: &str) {
     for family in ["ip", "bridge", "inet"] {
-        // If this fails, the rules have no effect without their interface.
+        // Ignore errors, because leftover rules have no effect once their network interface is removed.
         let _ = nft::apply(&nft::delete_table(family, table)).await;
     }
 }

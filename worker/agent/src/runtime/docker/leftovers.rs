@@ -29,7 +29,8 @@ const REMOVAL_POLL: Duration = Duration::from_millis(200);
 pub enum LeftoverScope {
     /// Containers of the cluster's tasks. Anonymous volumes that count as data remain.
     Tasks,
-    /// Also containers that users have started on cluster networks, and all anonymous volumes. For disposable clusters.
+    /// Task containers, users' containers on cluster networks, and all their anonymous volumes. For
+    /// disposable clusters.
     AllContainers,
 }
 
@@ -42,7 +43,7 @@ pub struct LeftoverVolume {
 /// Lists all volumes of the engine at `socket`. Needs no manager, because the users of a worker cannot query one.
 pub async fn list_volumes(socket: &Path, node: Option<NodeId>) -> Result<Vec<LeftoverVolume>, RunError> {
     let engine = Arc::new(EngineClient::at(socket));
-    // Anonymous volumes have no stamp.
+    // Find the anonymous volumes of tasks through their containers, because no stamp marks them as the cluster's data.
     let mut anonymous = BTreeSet::new();
     if let Some(node) = node {
         for container in watch::list(&engine, node, None).await? {

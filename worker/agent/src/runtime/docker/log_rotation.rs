@@ -14,7 +14,7 @@ use super::engine::{EngineCallError, EngineCallKind};
 
 /// The only log driver that stores logs on the node without a limit. It is the default of Docker.
 const UNLIMITED_DRIVER: &str = "json-file";
-/// The same limits as for the logs of processes.
+/// Default rotation of container logs, with the same limits as for the logs of process tasks.
 const DEFAULT_OPTIONS: [(&str, &str); 2] = [("max-size", "10m"), ("max-file", "3")];
 
 pub struct LogRotation {

@@ -170,7 +170,8 @@ impl ContainerLogReader {
                 let messages = self.frames.finish();
                 let messages = self.new_ones(messages);
                 if !messages.is_empty() {
-                    // Deliver these messages first, because `read_end` can fail. The next call continues here.
+                    // Deliver the remaining log messages before calling `read_end`, which can fail. The next call of
+                    // `next` continues here.
                     return Ok(Some(messages));
                 }
                 if follow && self.read_end().await? {

@@ -42,7 +42,8 @@ impl AttachedTasks {
     /// `TASK_NETWORK_READY_WAIT`. Does nothing if the task is on no cluster network.
     pub async fn wait_until_served(&self, launch: &ProcessLaunch) {
         if let Some(address) = task_address(launch).filter(|_| launch.is_attached) {
-            // Rules redirect the queries of a process, so its names also begin to work after its start.
+            // Ignore a timeout: packet filter rules redirect the DNS queries of a process, so DNS can
+            // still begin to work later.
             let _ = self.names.resolver(IpAddr::V4(address)).await;
         }
     }

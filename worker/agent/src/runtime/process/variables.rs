@@ -10,7 +10,7 @@ use zeroize::Zeroizing;
 use super::folder::ProcessLaunch;
 use crate::runtime::SecretVariables;
 
-/// Prevents a variable such as `LD_PRELOAD` from affecting the supervisor.
+/// Prefix for the names of secret variables, so that a name such as `LD_PRELOAD` cannot affect the task's supervisor.
 const PREFIX: &str = "SWARM_SECRET_";
 
 pub fn for_supervisor(variables: &SecretVariables) -> impl Iterator<Item = (String, &str)> {

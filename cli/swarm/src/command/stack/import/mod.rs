@@ -237,7 +237,8 @@ impl<'a> StackImport<'a> {
         let flags = WaitFlags { timeout, ..WaitFlags::default() };
         let next_step = "Returning to the containers of Docker Compose.";
         tokio::select! {
-            // The wait also receives Ctrl-C, and would then report that the operation continues.
+            // Poll the signals first, because `wait::wait` also receives Ctrl-C, and would report that
+            // the deployment continues.
             biased;
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}

@@ -152,7 +152,8 @@ impl AddressAllocator {
             let is_taken = holders(pass, network, address).any(is_other);
             return if is_taken { Err(AllocateAddressError::InUse(address)) } else { Ok(address) };
         }
-        // After a rollback, another service can request the address that this service has kept.
+        // The service keeps its virtual IP unless another service requests that address, which can
+        // happen after a rollback.
         let is_requested = |address| pass.tables().addresses().requesters(address).next().is_some();
         let kept = service.virtual_ips.iter().find(|(of, address)| *of == network && !is_requested(*address));
         let address = kept.map(|(_, address)| *address).or_else(|| self.next(pass, network));

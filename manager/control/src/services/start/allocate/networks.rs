@@ -172,7 +172,8 @@ fn from_pools(cluster: Option<&Cluster>, taken: Vec<Cidr>, is_ipv4: bool) -> Res
         .map(|subnet| (subnet.first(), subnet.last()))
         .collect();
     taken.sort_unstable_by_key(|(first, last)| (*first, Reverse(*last)));
-    // A subnet of an admin can contain the address of a node.
+    // Drop ranges that lie inside another range, such as the address of a node inside a subnet that an
+    // admin has chosen.
     taken.dedup_by(|inner, outer| inner.1 <= outer.1);
     let family = if is_ipv4 { "IPv4" } else { "IPv6" };
     pools(cluster, is_ipv4)

@@ -75,7 +75,8 @@ impl ContainerAddresses {
         start: impl Future<Output = Result<(), RunError>>,
         register: impl FnOnce(IpAddr),
     ) -> Result<(), RunError> {
-        // The engine does not describe a container during its start, and has not selected this path before.
+        // Compute the path of the container's hosts file. The engine only selects the path during the start, when it
+        // does not respond to an inspection of the container.
         let hosts = engine_folder(engine).await?.join("containers").join(&self.container).join("hosts");
         let (starting, mut has_ended) = oneshot::channel::<()>();
         let start = async {
@@ -113,7 +114,7 @@ impl ContainerAddresses {
             // The rules come first, because the node ignores packets from cluster addresses.
             process.run(&["nft", "-f", "-"], &scripts::rules(&link, &self.addresses)).await?;
             process.run(&["ip", "-batch", "-"], &scripts::commands(&link, &self.addresses)).await?;
-            // The engine can be writing the file at this moment.
+            // Retry until the address in the hosts file is replaced, because the engine may still be writing that file.
             let replace = async {
                 while !replace_host_address(hosts, link.address, first.address)? {
                     tokio::time::sleep(START_POLL_PERIOD).await;

@@ -38,7 +38,8 @@ impl BridgeLink {
         routes.iter().find(|route| route.dst == "default" && route.gateway == Some(gateway))?;
         routes.into_iter().filter(|route| route.gateway.is_none()).find_map(|route| {
             let subnet = route.dst.parse::<Cidr>().ok().filter(|subnet| subnet.contains(gateway.into()))?;
-            // A container with the capability `NET_ADMIN` chooses this name, and root runs the scripts.
+            // Validate the interface name: a container with `NET_ADMIN` can choose it, and it becomes part of scripts
+            // that root runs.
             let interface = route.dev.filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric()))?;
             Some(Self { address: route.prefsrc?, interface, prefix_length: subnet.length(), gateway })
         })

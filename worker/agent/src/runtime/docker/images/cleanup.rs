@@ -81,7 +81,8 @@ impl ImageCleaner {
                 record.note_plan(plan.history, needed.contains(id), started_at);
             }
         });
-        // Protect first, because the engine removes the parents of an image with it, unless they have a tag.
+        // Tag the needed images before removing others, because the engine removes untagged parent
+        // images along with an image.
         for image in &needed {
             self.treat(image, &images, &plan, disk).await?;
         }
@@ -145,7 +146,8 @@ impl ImageCleaner {
                 tag(engine, &image.id, &format!("{}{digits}", self.tag_prefix)).await?;
             }
             ImageAction::Unprotect => {
-                // The engine removes an image with its last tag. The tag therefore first moves to an image with a name.
+                // Move the protecting tag to an image with a name before deleting it, because deleting its last tag
+                // removes an image.
                 let Some(named) = [&image].into_iter().chain(all).find(|other| !other.names.is_empty())
                 else {
                     return Ok(());

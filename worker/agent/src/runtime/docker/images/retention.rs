@@ -69,7 +69,7 @@ impl ListedImage {
     /// Returns the keys of all references that can mean this image.
     pub fn keys(&self, record: Option<&ImageRecord>) -> Vec<String> {
         let listed = [&self.id].into_iter().chain(&self.names).chain(&self.digests);
-        // A recorded name may belong to a newer image now.
+        // Use only the digests from the record, because a recorded name may belong to a newer image now.
         let recorded = record.iter().flat_map(|record| &record.keys).filter(|key| key.starts_with("sha256:"));
         listed.chain(recorded).map(|reference| image_key(reference)).collect()
     }

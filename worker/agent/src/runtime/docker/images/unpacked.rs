@@ -95,7 +95,7 @@ enum TarPart {
     Header,
     /// PAX records of this size, without padding.
     Records(usize),
-    /// This number of bytes, which were already subtracted from the budget.
+    /// The given number of bytes of the archive, which were already subtracted from the size budget.
     Counted(u64),
     /// A JSON document instead of a tar archive.
     Document,
