@@ -25,7 +25,7 @@ use crate::services::Planner;
 use crate::services::topic::ServiceControl;
 use crate::topic::{ControlDecision, ControlEvent, ControlView, SessionId, TermStart, Topic};
 
-/// Settings of the control loop. Only simulations and benchmarks change the values of `new`.
+/// Settings of the control loop. Only simulations and benchmarks change the defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct ControlSettings {
     /// The leader's own node.

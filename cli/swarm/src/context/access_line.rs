@@ -33,6 +33,8 @@ impl AccessLine {
         Self::decode(&std::env::var(ACCESS_VARIABLE).unwrap_or_default(), ACCESS_VARIABLE)
     }
 
+    /// Decodes the line with credentials and addresses that `swarm client-cert create` prints.
+    ///
     /// The error names `source`, and never quotes the text. Only TCP addresses are valid, so that a line from another
     /// user cannot direct commands to a local socket or an SSH login.
     pub fn decode(text: &str, source: &str) -> Result<Self, CommandFailure> {

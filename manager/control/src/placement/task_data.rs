@@ -71,7 +71,8 @@ pub fn data_of_task(tables: &Tables, task: &Task) -> BTreeSet<LocalData> {
     data
 }
 
-/// Returns what happens to a task if this data is lost. A changed label also applies to anonymous volumes of running tasks.
+/// Returns what happens to a task if this data is lost.
+/// For anonymous volumes, the newest value of the label `swarm.volume.lost` also applies to tasks with an older spec.
 pub fn policy_of(service: &Service, spec: &ServiceSpec, data: &LocalData) -> LostDataPolicy {
     lost_data_policy(if data.is_anonymous() { service.spec() } else { spec }, data)
 }

@@ -36,7 +36,7 @@ pub enum ControlEffect {
     QueryGate(QueryCheck),
     /// Reports `EffectEvent::PathChecked`.
     CheckPath(PathCheck),
-    /// Reports each `EffectEvent::JobStep`, and then waits for `ContinueJob`.
+    /// Starts to move or back up volumes. After each step, the effect reports `EffectEvent::JobStep` and waits for `ContinueJob`.
     StartJob(Box<StoredJob>),
     /// The last step of the job is stored. If this step was `JobStep::Stop`, the tasks have also stopped.
     ContinueJob(VolumeJobId),

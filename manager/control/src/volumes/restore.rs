@@ -18,8 +18,8 @@ use super::group::{group, users};
 use super::rules::check;
 use super::steps::{JobRequest, check_idle, create_job, new_job};
 
-/// Returns the newest backup of a copy. Fails if it could be a backup of other data with the same name: of another replica,
-/// or of the empty volume with which a service has started in a new cluster.
+/// Returns the newest backup of the volume `copy`. Fails if this backup could contain another volume with the same name.
+/// Each replica has such a volume, and a service that starts in a new cluster creates an empty one.
 pub fn newest<'a>(
     tables: &Tables,
     copy: &VolumeCopy,

@@ -314,7 +314,7 @@ fn received(
         users: if data == copy.data { copy.users.clone() } else { Default::default() },
         is_outdated: is_standby,
         is_standby,
-        // A user may still wait for the tasks of the move that has left this copy.
+        // Keep the record of an earlier move away from this node, because `swarm volume move` may still wait for its result.
         job: present.filter(|_| is_standby).and_then(|present| present.job),
         inherited_history: Some(history),
         expected: stamps::on_target(&stored.job, copy),

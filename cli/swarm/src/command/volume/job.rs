@@ -24,7 +24,7 @@ pub async fn start(client: &ApiClient, action: &str, request: &VolumeRequest) ->
     Ok(started.id)
 }
 
-/// Waits until a job is complete and its tasks are running, and returns the names of its volumes.
+/// Waits until a move, backup or restore of volumes has ended, and their service runs again. Returns the names of the volumes.
 pub async fn wait(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<String>> {
     unless_interrupted(poll(client, id, quiet), "swarm volume ls").await?
 }
