@@ -54,10 +54,8 @@ fn bars(row: &MeasurementRow) -> impl Iterator<Item = ChartBar<'_>> {
     row.limits.iter().filter_map(|limit| {
         let [low, middle, high] = min_median_max(&limit.ratio(&row.figures)?);
         let upside_down = |ratio: f64| 1.0 / ratio.max(f64::MIN_POSITIVE);
-        let margin = match limit.is_floor() {
-            true => [low, middle, high],
-            false => [high, middle, low].map(upside_down),
-        };
+        let margin =
+            if limit.is_floor() { [low, middle, high] } else { [high, middle, low].map(upside_down) };
         Some(ChartBar { what: &row.what, margin })
     })
 }

@@ -439,7 +439,10 @@ impl RunningNode {
     /// Stops the manager and deletes its Raft log. The Raft ID is never used again.
     pub async fn end_manager(&self) -> anyhow::Result<()> {
         self.pause_manager().await;
-        self.update_file(|file| (file.raft_id, file.raft_reverted) = (None, false))?;
+        self.update_file(|file| {
+            file.raft_id = None;
+            file.raft_reverted = false;
+        })?;
         raft::wipe(&self.setup.folder.raft_folder())?;
         self.failure.send_replace(None);
         let _turn = self.encryption_lock.lock().await;

@@ -53,9 +53,10 @@ pub async fn supervise(running: Arc<RunningNode>, stop_orders: mpsc::Sender<Node
     let mut describe = tokio::time::interval(DESCRIBE_PERIOD);
     describe.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut backoff = Backoff::new(RENEW_RETRY_MIN, RENEW_RETRY_MAX);
-    let mut renew_at = match running.stored_identity().key_was_unencrypted {
-        true => Timestamp(0), // the key was on disk unencrypted, and its replacement was interrupted
-        false => running.identity().renew_at(&mut SystemRandom),
+    let mut renew_at = if running.stored_identity().key_was_unencrypted {
+        Timestamp(0) // the key was on disk unencrypted, and its replacement was interrupted
+    } else {
+        running.identity().renew_at(&mut SystemRandom)
     };
     let mut stranded = SessionOutage::new(running.setup.clock.monotonic());
     loop {

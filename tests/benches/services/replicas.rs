@@ -43,10 +43,8 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
             TestRuntime::Fake | TestRuntime::Process => None,
             TestRuntime::Docker => Some(BareEngine::connect().await?),
         };
-        let (counts, many): (&[usize], usize) = match options.is_short() {
-            true => (&[1, 2], 3),
-            false => (&[1, 10, HUNDRED], 150),
-        };
+        let (counts, many): (&[usize], usize) =
+            if options.is_short() { (&[1, 2], 3) } else { (&[1, 10, HUNDRED], 150) };
         let mut scene = BenchmarkCluster::new(runtime, 1, 0).await?;
         let mut created: Vec<DurationPair> = counts.iter().map(|_| DurationPair::default()).collect();
         let (mut up, mut down) = (DurationPair::default(), DurationPair::default());

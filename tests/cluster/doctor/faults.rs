@@ -191,9 +191,10 @@ async fn all_commands_show_the_same_cause_and_next_command() {
 
 /// Creates a service with the fault, and compares what the user sees in all places.
 async fn check(cluster: &TestCluster, user: &UserSession, fault: &Fault, is_stack: bool) {
-    let (name, created) = match is_stack {
-        true => (format!("{}_app", fault.name), user.deploy(cluster, fault, 1).await),
-        false => (fault.name.into(), user.create(fault, 1).await),
+    let (name, created) = if is_stack {
+        (format!("{}_app", fault.name), user.deploy(cluster, fault, 1).await)
+    } else {
+        (fault.name.into(), user.create(fault, 1).await)
     };
     // A command only gives up if the problem is lasting, so all other places must show it immediately.
     let problems = doctor(cluster, 0).await;

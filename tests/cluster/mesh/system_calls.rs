@@ -30,9 +30,8 @@ impl SystemCallCounter {
             std::fs::read_to_string(format!("/proc/{process}/status"))
                 .is_ok_and(|status| status.contains(&tracer))
         };
-        wait_until("strace has attached", SOON, async || match processes.iter().all(is_traced) {
-            true => Ok(()),
-            false => Err("a process is not traced".into()),
+        wait_until("strace has attached", SOON, async || {
+            if processes.iter().all(is_traced) { Ok(()) } else { Err("a process is not traced".into()) }
         })
         .await?;
         Ok(Self { strace, table })

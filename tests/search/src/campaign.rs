@@ -80,10 +80,7 @@ pub fn parse(text: &str) -> Vec<String> {
 }
 
 fn play(options: &SearchOptions, steps: &[String]) -> anyhow::Result<PlayedScenario> {
-    let mut command = match options.real {
-        true => Command::new(std::env::current_exe()?),
-        false => isolated_command()?,
-    };
+    let mut command = if options.real { Command::new(std::env::current_exe()?) } else { isolated_command()? };
     command.arg("--play").args(options.real.then_some("--real"));
     command.env("SWARM_BIN", std::path::absolute(harness::binary::swarm())?);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;

@@ -78,9 +78,10 @@ fn main() -> anyhow::Result<ExitCode> {
         return campaign::run(&options);
     }
     let steps = campaign::parse(&std::io::read_to_string(std::io::stdin())?);
-    let machines: Box<dyn SearchMachines> = match options.real {
-        true => Box::new(real::RealMachines::start()?),
-        false => Box::new(simulated::SimulatedMachines::start()?),
+    let machines: Box<dyn SearchMachines> = if options.real {
+        Box::new(real::RealMachines::start()?)
+    } else {
+        Box::new(simulated::SimulatedMachines::start()?)
     };
     println!("{}", serde_json::to_string(&run::ScenarioRun::play(machines, &steps))?);
     Ok(ExitCode::SUCCESS)

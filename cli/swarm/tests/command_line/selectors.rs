@@ -43,9 +43,10 @@ fn selector_is_sent_as_a_filter() {
 fn selected_objects_are_listed_and_changed_by_their_ids() {
     for command in CHANGES {
         let (ran, requests) = run(with_service(), command, "team");
-        let (list, ids) = match command.starts_with("node") {
-            true => ("Selected nodes: node2, node10\n", vec![MANAGER, WORKER]),
-            false => ("Selected services: web\n", vec![SERVICE]),
+        let (list, ids) = if command.starts_with("node") {
+            ("Selected nodes: node2, node10\n", vec![MANAGER, WORKER])
+        } else {
+            ("Selected services: web\n", vec![SERVICE])
         };
         assert!(ran.code == 0 && ran.stderr.starts_with(list), "{command}: {ran:?}");
         assert_eq!(changed_ids(&requests), ids, "{command}");

@@ -63,9 +63,10 @@ impl FaultyDisk {
     }
 
     fn check_space(&self) -> io::Result<()> {
-        match self.faults.full.load(Ordering::SeqCst) {
-            true => Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device")),
-            false => Ok(()),
+        if self.faults.full.load(Ordering::SeqCst) {
+            Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device"))
+        } else {
+            Ok(())
         }
     }
 }

@@ -37,9 +37,10 @@ impl RandomProject {
                     continue;
                 }
                 mounts.push((source, is_writable));
-                let path = match FILES.contains(&source) {
-                    true => (below(3) == 0).then(|| source.into()),
-                    false => Some(format!("{source}/{}", ["new", "new", "other", "f", "g"][below(5)])),
+                let path = if FILES.contains(&source) {
+                    (below(3) == 0).then(|| source.into())
+                } else {
+                    Some(format!("{source}/{}", ["new", "new", "other", "f", "g"][below(5)]))
                 };
                 writes.extend(
                     path.filter(|_| is_writable && below(3) > 0).map(|path| ContainerWrite { service, path }),

@@ -79,9 +79,10 @@ impl ScenarioRun {
         options: &str,
     ) -> anyhow::Result<()> {
         self.checks.data.permits.push(permit);
-        match self.volume_command(user, verb, options)? {
-            true => self.checks.facts.had_obstacle = true,
-            false => drop(self.checks.data.permits.pop()),
+        if self.volume_command(user, verb, options)? {
+            self.checks.facts.had_obstacle = true
+        } else {
+            drop(self.checks.data.permits.pop())
         }
         Ok(())
     }

@@ -88,9 +88,10 @@ fn with(zone: &Zone, id: u128, change: impl FnOnce(&mut KnownService) -> bool) -
     let mut next = zone.clone();
     let mut all = zone.services.clone();
     let mut known = KnownService::clone(&all[&ServiceId(id)]);
-    match change(&mut known) {
-        true => all.insert(ServiceId(id), Arc::new(known)),
-        false => all.remove(&ServiceId(id)),
+    if change(&mut known) {
+        all.insert(ServiceId(id), Arc::new(known))
+    } else {
+        all.remove(&ServiceId(id))
     };
     next.replace_services(all.values());
     next

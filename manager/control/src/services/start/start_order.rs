@@ -215,10 +215,8 @@ mod tests {
             tables.set(service.id, Some(Arc::new(service)));
         }
         for (id, (slot, run, state, ready)) in (1..).zip(tasks) {
-            let slot = match mode.is_global() {
-                true => TaskSlot::Node(NodeId(*slot)),
-                false => TaskSlot::Number(*slot as u64),
-            };
+            let slot =
+                if mode.is_global() { TaskSlot::Node(NodeId(*slot)) } else { TaskSlot::Number(*slot as u64) };
             let mut task = Task::new(TaskId(id), ServiceId(1), slot, 1, Running);
             task.job_iteration = mode.is_job().then_some(*run);
             task.status.state = *state;

@@ -147,9 +147,10 @@ impl FakeNodes {
         // The engine only finds images without a registry by their ID.
         let by_id = head.starts_with("GET /images/sha256%3A");
         let image = EngineImage { id: image()[7..].into(), size: 1_000, ..EngineImage::default() };
-        let (status, body) = match by_id && self.with_image.contains(&node) {
-            true => ("200 OK", serde_json::to_string(&image).expect("valid JSON")),
-            false => ("404 Not Found", r#"{"message":"No such image"}"#.into()),
+        let (status, body) = if by_id && self.with_image.contains(&node) {
+            ("200 OK", serde_json::to_string(&image).expect("valid JSON"))
+        } else {
+            ("404 Not Found", r#"{"message":"No such image"}"#.into())
         };
         let response = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         let _ = stream.write_all(response.as_bytes()).await;

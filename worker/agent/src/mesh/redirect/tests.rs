@@ -103,9 +103,10 @@ fn can_send_as_task(user: u32) -> bool {
 
 async fn run(script: &str) -> Result<String, String> {
     let output = Command::new("sh").args(["-c", script]).output().await.map_err(|error| error.to_string())?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
 

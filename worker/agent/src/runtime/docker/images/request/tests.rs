@@ -52,9 +52,10 @@ impl FakeEngine {
             },
             name if name.ends_with("/json") => {
                 let id = name.trim_end_matches("/json");
-                match self.images.lock().unwrap().contains(id) {
-                    true => (StatusCode::OK, json!({"Id": id})),
-                    false => (StatusCode::NOT_FOUND, json!({"message": "No such image"})),
+                if self.images.lock().unwrap().contains(id) {
+                    (StatusCode::OK, json!({"Id": id}))
+                } else {
+                    (StatusCode::NOT_FOUND, json!({"message": "No such image"}))
                 }
             }
             _ => (StatusCode::OK, json!({"ApiVersion": "1.44", "Os": "linux", "Arch": "amd64"})),
