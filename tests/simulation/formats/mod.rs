@@ -85,7 +85,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
         VolumeOrder VolumeReport VolumeTransferStart VolumeRecord BaseRecord
         ProjectArchive BlobRequest BlobResponse
         HttpTable
-        ImagePlanRequest ImagePlan
+        ImagePlanRequest ImagePlan ClientState
     }
     let types = SOURCES.iter().flat_map(|path| encodable_types(&folder().join("../..").join(path)));
     let unlisted = types.filter(|name| !check.covered.contains(name));

@@ -49,17 +49,11 @@ document! {
         pub backup_error: String,
     }
 
-    /// Response of a request that starts a job. It has the members of `VolumeJobStatus`, but only `id` has a value.
+    /// Response of a request that starts a job.
     pub struct VolumeJobStarted {
         always:
         #[serde(rename = "ID")]
         pub id: String,
-        pub kind: String,
-        pub phase: String,
-        pub volumes: Vec<String>,
-        pub target: String,
-        pub sent_bytes: u64,
-        pub total_bytes: u64,
     }
 
     /// Status of a job that copies volumes, as returned by `GET /swarm/x/volumes/jobs/{id}`.

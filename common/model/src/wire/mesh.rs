@@ -301,7 +301,7 @@ mod tests {
         assert_eq!(different.len(), digests.len());
         assert_eq!(
             (digests[0], digests[4]),
-            (18_426_416_428_803_486_513, 8_758_672_631_340_744_292),
+            (18_426_416_428_803_486_513, 6_495_019_865_147_102_452),
             "nodes of all versions compare these digests"
         );
     }

@@ -53,7 +53,7 @@ async fn start(
 }
 
 pub(super) fn started(id: VolumeJobId) -> ApiResult {
-    response::created(&VolumeJobStarted { id: id.to_string(), ..VolumeJobStarted::default() })
+    response::created(&VolumeJobStarted { id: id.to_string() })
 }
 
 pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult {

@@ -82,7 +82,7 @@ impl ScenarioRun {
         if self.volume_command(user, verb, options)? {
             self.checks.facts.had_obstacle = true
         } else {
-            drop(self.checks.data.permits.pop())
+            self.checks.data.permits.pop();
         }
         Ok(())
     }
