@@ -32,6 +32,7 @@ needs 'the kernel module nft_meta_bridge' containers_are_isolated_without_the_ru
   "unshare --net nft 'add table bridge t; add chain bridge t c; add rule bridge t c meta ibrname x'"
 needs SeaweedFS scheduled_backup_to_s3 'command -v weed'
 needs actionlint passes_actionlint 'command -v actionlint'
+needs keepalived entry::speed:: 'command -v keepalived'
 needs Traefik stacks::traefik:: 'command -v traefik'
 
 if [ "${1:-}" = all ]; then
