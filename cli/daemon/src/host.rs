@@ -513,6 +513,10 @@ impl ApiHost for NodeHost {
         Box::pin(async { Some(self.running()?.mesh.view().await) })
     }
 
+    fn test_way_back(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async { self.running()?.test_way_back().await })
+    }
+
     fn storage(&self) -> Option<Arc<dyn api::NodeStorage>> {
         Some(self.running()?.storage())
     }

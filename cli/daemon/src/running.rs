@@ -10,6 +10,7 @@ mod entry;
 mod inventory;
 mod storage;
 mod streams;
+mod way_back;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

@@ -54,6 +54,8 @@ pub enum StreamKind {
     VolumeBackup = 25,
     /// Stream for one request about the blobs of large project files.
     Blob = 30,
+    /// Stream on which a manager tells a new node whether it can connect to this node.
+    WayBack = 31,
 }
 
 /// Selects one of the two connections to a peer. Bulk transfers have a separate connection, so that they never delay a
@@ -65,7 +67,7 @@ pub enum Lane {
 }
 
 impl StreamKind {
-    pub const ALL: [StreamKind; 21] = [
+    pub const ALL: [StreamKind; 22] = [
         StreamKind::Join,
         StreamKind::Raft,
         StreamKind::RaftAppend,
@@ -87,6 +89,7 @@ impl StreamKind {
         StreamKind::VolumeTransfer,
         StreamKind::VolumeBackup,
         StreamKind::Blob,
+        StreamKind::WayBack,
     ];
 
     /// Returns the kind with this number, or `None` if the number is unknown.
@@ -114,6 +117,7 @@ impl StreamKind {
             | StreamKind::Renew
             | StreamKind::Attach
             | StreamKind::Lease
+            | StreamKind::WayBack
             | StreamKind::ImageRequest
             | StreamKind::ImagePlan
             | StreamKind::VolumeOrder
@@ -131,6 +135,7 @@ impl StreamKind {
             | StreamKind::Mesh
             | StreamKind::Attach
             | StreamKind::Lease
+            | StreamKind::WayBack
             | StreamKind::ImageRequest
             | StreamKind::ImagePlan
             | StreamKind::VolumeTransfer
@@ -173,6 +178,7 @@ impl StreamKind {
             | StreamKind::Renew
             | StreamKind::Attach
             | StreamKind::Lease
+            | StreamKind::WayBack
             | StreamKind::ImageRequest
             | StreamKind::ImagePlan
             | StreamKind::Blob
@@ -197,6 +203,7 @@ impl StreamKind {
             | StreamKind::Renew
             | StreamKind::Attach
             | StreamKind::Lease
+            | StreamKind::WayBack
             | StreamKind::ImageRequest
             | StreamKind::ImagePlan
             | StreamKind::VolumeOrder

@@ -37,6 +37,8 @@ const READ_BYTES: usize = 64 << 10;
 const KEEPALIVE_SECONDS: u32 = 10;
 /// Time in milliseconds after which a connection fails if the peer acknowledges nothing.
 const SILENCE_MS_MAX: u32 = 30_000;
+/// Size of the data of a probe between nodes. It fills a packet even in networks with jumbo frames.
+const ECHO_BYTES: usize = 9_000;
 
 /// The purpose of a connection between traffic processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +49,8 @@ pub enum LinkPurpose {
     Bulk(u64),
     /// The leader checks that the traffic process responds.
     Probe,
+    /// Another node checks that large packets arrive in both directions.
+    Echo,
 }
 
 /// A connection whose purpose the server has not confirmed yet.
@@ -61,6 +65,15 @@ impl RequestedLink {
         self.io.write_u8(0).await?;
         self.io.flush().await?;
         Ok(self.io)
+    }
+
+    /// Serves a connection with the purpose `Echo`.
+    pub async fn echo(self) -> io::Result<()> {
+        let mut io = self.confirm().await?;
+        let mut data = vec![0; ECHO_BYTES];
+        io.read_exact(&mut data).await?;
+        io.write_all(&data).await?;
+        io.flush().await
     }
 }
 
@@ -107,8 +120,26 @@ impl TrafficTls {
 
     /// Connects to the traffic process of `peer`, and waits until it has confirmed the purpose.
     pub async fn connect(&self, peer: Peer, purpose: LinkPurpose) -> io::Result<Box<dyn TlsIo>> {
+        self.handshake(TcpStream::connect(peer.addr).await?, peer, purpose).await
+    }
+
+    /// Sends and receives large packets on a new TCP connection to `peer`.
+    pub async fn echo(&self, stream: TcpStream, peer: Peer) -> io::Result<()> {
+        let mut io = self.handshake(stream, peer, LinkPurpose::Echo).await?;
+        let mut data = vec![0; ECHO_BYTES];
+        io.write_all(&data).await?;
+        io.flush().await?;
+        io.read_exact(&mut data).await.map(drop)
+    }
+
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+        peer: Peer,
+        purpose: LinkPurpose,
+    ) -> io::Result<Box<dyn TlsIo>> {
         let name = ServerName::try_from(TRAFFIC_NAME).map_err(io::Error::other)?;
-        let mut io = self.client.connect(name, prepare(TcpStream::connect(peer.addr).await?)?).await?;
+        let mut io = self.client.connect(name, prepare(stream)?).await?;
         let found = peer_node(io.get_ref().1)?.node;
         if found != peer.node {
             return Err(io::Error::other(format!("the node at {} is {found}", peer.addr)));
@@ -117,6 +148,7 @@ impl TrafficTls {
             LinkPurpose::Main(number) => (0, number),
             LinkPurpose::Bulk(number) => (1, number),
             LinkPurpose::Probe => (2, 0),
+            LinkPurpose::Echo => (3, 0),
         };
         io.write_all(&[[kind].as_slice(), &number.to_be_bytes()].concat()).await?;
         io.flush().await?;
@@ -130,6 +162,7 @@ impl TrafficTls {
             (0, number) => LinkPurpose::Main(number),
             (1, number) => LinkPurpose::Bulk(number),
             (2, _) => LinkPurpose::Probe,
+            (3, _) => LinkPurpose::Echo,
             _ => return Err(io::Error::other("unknown purpose of a connection")),
         };
         Ok(RequestedLink { from: peer_node(io.get_ref().1)?, purpose, io: Box::new(io) })

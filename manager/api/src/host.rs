@@ -81,6 +81,11 @@ pub trait ApiHost: Send + Sync + 'static {
     /// Returns all nodes that this node knows from gossip, including itself. Never waits.
     fn gossip(&self) -> Vec<GossipMember>;
 
+    /// Lets a manager connect to the address that this node advertises. Returns a warning for the user if this fails.
+    fn test_way_back(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async { None })
+    }
+
     /// Returns the endpoints and connection statistics of this node's mesh, or `None` outside a cluster.
     fn mesh(&self) -> BoxFuture<'_, Option<MeshView>>;
 

@@ -142,6 +142,8 @@ routes! {
     GET    "swarm/x/events"                Viewer   Rejected Stream  events::stream_of_cluster;
     GET    "swarm/x/raft"                  Viewer   Rejected Request status::raft;
     GET    "swarm/x/problems"              Viewer   Rejected Request status::problems;
+    POST   "swarm/x/problems/known"        Admin    Always   Request status::mark_problems;
+    GET    "swarm/x/way-back"              Admin    Rejected Request status::way_back;
     GET    "swarm/x/gossip"                Viewer   Rejected Request status::gossip;
     GET    "swarm/x/mesh"                  Viewer   Rejected Request status::mesh;
     GET    "swarm/x/metrics"               Viewer   Rejected Request status::metrics;
@@ -430,6 +432,7 @@ mod tests {
                 GET swarm/x/notifications, POST swarm/x/notifications, DELETE swarm/x/notifications/n, POST swarm/x/notifications/n/test, \
                 POST swarm/x/volumes/clone, POST swarm/x/volumes/accept, POST swarm/x/volumes/recover, \
                 POST swarm/x/registries, DELETE swarm/x/registries/r, POST swarm/x/stacks/s/share, POST swarm/x/stacks/s/unshare, \
+                POST swarm/x/problems/known, GET swarm/x/way-back, \
                 POST nodes/n/update, GET volumes, GET system/df, POST auth, GET nothing/like/it"),
         ];
         let caller = |who| ApiCaller { from: String::new(), who };

@@ -15,6 +15,7 @@ pub mod control_loop;
 pub mod deployments;
 pub mod domains;
 pub mod entry;
+pub mod evidence;
 pub mod images;
 pub mod load;
 pub mod maintenance;
@@ -49,5 +50,6 @@ topic::topics! {
     Volumes: volumes::topic::VolumeJobControl,
     Domains: domains::topic::CertificateControl,
     Maintenance: maintenance::topic::MaintenanceControl,
+    Evidence: evidence::topic::EvidenceControl,
     Notifications: notifications::topic::NotificationControl,
 }

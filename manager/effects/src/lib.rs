@@ -19,12 +19,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::evidence::{self, TargetListing};
 use control::notifications::notices;
+use model::error_chain::Report;
 use model::object::VolumeJobId;
 use system::shutdown::BackgroundTasks;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tracing::warn;
+use volume_io::BackupStorage;
 
 use self::acme::CertificateOrder;
 pub use self::host::EffectHost;
@@ -109,7 +112,19 @@ impl EffectRunner {
                     }
                 });
             }
-            ControlEffect::Notify(target) => {
+            ControlEffect::CompareEvidence(seen) => {
+self.spawn(|steps| async move {
+    let comparing = tokio::task::spawn_blocking(move || evidence::compare(&host.local_tables(), &seen));
+    if let Ok(claims) = comparing.await { steps.report(EffectEvent::EvidenceCompared(claims)).await; }
+}); }
+ControlEffect::ListBackups { target, location } => self.request(&self.queries, async move {
+    let requested_at = host.now();
+    let listed = async { BackupStorage::open(&*host, &location).await?.list("").await }.await;
+    let listed = listed.inspect_err(|error| warn!(name = target, error = %Report(error), "cannot list the backups of a target"));
+    let names = listed.ok().map(|backups| backups.into_iter().map(|(name, _)| name).collect());
+    EffectEvent::BackupsListed { target, listing: Arc::new(TargetListing::new(requested_at, names)) }
+}),
+ControlEffect::Notify(target) => {
                 self.spawn(|steps| async move {
                     let message = target.queue.first();
                     let result = webhook::send(&*host, &target, message).await;

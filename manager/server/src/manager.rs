@@ -270,6 +270,7 @@ impl ManagerHandle {
                     | StreamKind::VolumeBackup
                     | StreamKind::VolumeOrder
                     | StreamKind::VolumeTransfer
+                    | StreamKind::WayBack
                     | StreamKind::Api,
                     Some(_),
                 ) => Ok(()),
@@ -310,6 +311,7 @@ impl ManagerHandle {
             | StreamKind::VolumeOrder
             | StreamKind::VolumeTransfer
             | StreamKind::Blob
+            | StreamKind::WayBack
             | StreamKind::Api => false,
             StreamKind::Manager => is_not_manager(&self.forward.store.snapshot(), from.node),
             StreamKind::Raft | StreamKind::RaftAppend | StreamKind::RaftSnapshot => {

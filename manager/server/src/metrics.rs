@@ -120,7 +120,7 @@ fn write_objects(page: &mut MetricsPage, tables: &Tables) {
 fn write_verdicts(page: &mut MetricsPage, view: &ManagerMetrics<'_>) {
     let mut judge = ServiceJudge::new(view.tables, view.now, view.has_leader);
     let services = view.tables.services.iter().filter(|service| !service.removed);
-    let states = services.map(|service| judge.verdict(service).state);
+    let states = services.map(|service| judge.observed_verdict(service).state);
     let help = "Services by the state that `swarm service explain` reports";
     page.count_by_label("swarm_service_states", help, "state", ServiceState::ALL, states);
 }
@@ -128,7 +128,7 @@ fn write_verdicts(page: &mut MetricsPage, view: &ManagerMetrics<'_>) {
 /// Writes the number of problems by type and severity. A type without problems has no time series.
 fn write_problems(page: &mut MetricsPage, problems: &[Problem]) {
     let mut counts: BTreeMap<(&str, ProblemSeverity), u64> = BTreeMap::new();
-    for problem in problems {
+    for problem in problems.iter().filter(|problem| !problem.known) {
         *counts.entry((&problem.kind, problem.severity)).or_default() += 1;
     }
     page.family("swarm_problems", "gauge", "Problems that `swarm doctor` reports, by type");
@@ -185,6 +185,7 @@ pub fn count_placed_tasks(before: &Tables, changes: &[ProposedChange]) -> u64 {
         | ProposedChange::VolumeCopy(_)
         | ProposedChange::VolumeJob(_)
         | ProposedChange::ManagedCertificate(_)
+        | ProposedChange::Doubt(_)
         | ProposedChange::NotificationTarget(_)
         | ProposedChange::Maintenance(_)
         | ProposedChange::TrialRecord(_)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::container::FileReference;
+use model::object::doubt::Doubt;
 use model::object::{
     Attachment, CertificateId, Cluster, ClusterId, Maintenance, MaintenanceId, ManagedCertificate, Network,
     NetworkId, Node, NotificationTarget, NotificationTargetId, ObjectKind, Payload, PayloadId, PayloadKind,
@@ -117,6 +118,8 @@ impl StoredObject for Cluster {
 impl StoredObject for TrialRecord {}
 
 impl StoredObject for VolumeJob {}
+
+impl StoredObject for Doubt {}
 
 impl StoredObject for ManagedCertificate {
     fn check(

@@ -6,11 +6,12 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use model::object::doubt::Doubt;
 use model::object::{
-    Attachment, CertificateId, Cluster, ClusterId, Maintenance, MaintenanceId, ManagedCertificate, Network,
-    NetworkId, Node, NodeId, NotificationTarget, NotificationTargetId, ObjectKind, ObjectMeta, Payload,
-    PayloadId, Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version,
-    VolumeCopy, VolumeCopyId, VolumeJob, VolumeJobId,
+    Attachment, CertificateId, Cluster, ClusterId, DoubtId, Maintenance, MaintenanceId, ManagedCertificate,
+    Network, NetworkId, Node, NodeId, NotificationTarget, NotificationTargetId, ObjectKind, ObjectMeta,
+    Payload, PayloadId, Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId, TrialRecord,
+    Version, VolumeCopy, VolumeCopyId, VolumeJob, VolumeJobId,
 };
 use model::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -147,4 +148,5 @@ object_kinds! {
     NotificationTarget: NotificationTargetId in notification_targets;
     Maintenance: MaintenanceId in maintenances;
     TrialRecord: ClusterId in trial_records;
+    Doubt: DoubtId in doubts;
 }

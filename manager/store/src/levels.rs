@@ -25,6 +25,7 @@ impl ProposedChange {
             | ProposedChange::Attachment(_)
             | ProposedChange::VolumeCopy(_)
             | ProposedChange::VolumeJob(_)
+            | ProposedChange::Doubt(_)
             | ProposedChange::NotificationTarget(_)
             | ProposedChange::Maintenance(_)
             | ProposedChange::ManagedCertificate(_) => None,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::data_stamp::DataStamp;
+use model::object::doubt::Doubt;
 use model::object::maintenance::Maintenance;
 use model::object::ports::PortProtocol;
 use model::object::stack_access::StackAccess;
@@ -39,6 +40,7 @@ pub struct Tables {
     pub certificates: ObjectTable<ManagedCertificate>,
     pub notification_targets: ObjectTable<NotificationTarget>,
     pub maintenances: ObjectTable<Maintenance>,
+    pub doubts: ObjectTable<Doubt>,
     pub trial_records: ObjectTable<TrialRecord>,
     pub(crate) indexes: StoreIndexes,
 }

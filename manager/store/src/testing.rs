@@ -164,7 +164,7 @@ prop_compose! {
                 data_key_version,
             },
             clients: Default::default(),
-            backup_targets: Default::default(),
+            backup_targets: Default::default(), known_problems: Vec::new(),
             http: Default::default(),
             job_labels: Default::default(),
             registry_logins: logins.into_iter().map(|(host, (username, auth, at))| {

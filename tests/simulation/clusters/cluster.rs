@@ -214,6 +214,7 @@ fn brief(change: &ProposedChange) -> String {
         ProposedChange::VolumeJob(_) => "volume job".into(),
         ProposedChange::ManagedCertificate(_) => "certificate".into(),
         ProposedChange::NotificationTarget(_) => "notification target".into(),
+        ProposedChange::Doubt(_) => "doubt".into(),
         ProposedChange::Maintenance(_) => "maintenance".into(),
         ProposedChange::TrialRecord(_) => "trial record".into(),
         ProposedChange::Attachment(_) => "attachment".into(),

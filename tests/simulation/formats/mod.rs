@@ -11,7 +11,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use agent::task::disk::TaskRecord;
+use model::object::client::ClientState;
 use model::object::container::Mount;
+use model::object::doubt::Doubt;
 use model::object::lifecycle::{RestartPolicy, UpdateConfig};
 use model::object::project_archive::ProjectArchive;
 use model::object::service::{RuntimeKind, ServiceMode, UpdateStatus};
@@ -23,6 +25,7 @@ use model::object::{
 use model::wire::attach::{AttachRequest, AttachResponse};
 use model::wire::blobs::{BlobRequest, BlobResponse};
 use model::wire::codec;
+use model::wire::evidence::WayBack;
 use model::wire::http::HttpTable;
 use model::wire::images::{
     ImagePlan, ImagePlanRequest, ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult,
@@ -74,7 +77,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
     // parts of `Service` precede it, because each of its samples is large.
     check_types! {
         Cluster Node Task Mount UpdateStatus UpdateConfig RestartPolicy ServiceMode RuntimeKind Service Payload Network StackRevision Attachment VolumeCopy
-        VolumeJob ManagedCertificate NotificationTarget Maintenance
+        VolumeJob ManagedCertificate NotificationTarget Maintenance Doubt WayBack
         Proposal TablesHeader LogEntry LogMetadata BackupMeta
         NodeMessage ManagerMessage TaskRecord NodeJoinRequest NodeJoinResponse RenewRequest
         AttachRequest AttachResponse LogRequest LogMessage MeshRequest MeshResponse

@@ -161,7 +161,11 @@ impl ServiceWorld {
         let decision = self.world.decide(LEADER, observed)?;
         self.passes += 1;
         self.largest = decision.proposals.iter().map(Vec::len).fold(self.largest, usize::max);
-        self.effects.extend(decision.effects);
+        // The simulated nodes send no evidence, so its comparison never starts.
+        let is_simulated = |effect: &ControlEffect| {
+            !matches!(effect, ControlEffect::CompareEvidence(_) | ControlEffect::ListBackups { .. })
+        };
+        self.effects.extend(decision.effects.into_iter().filter(is_simulated));
         self.end_due_proposals(LEADER);
         Some(decision.proposals)
     }

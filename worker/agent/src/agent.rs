@@ -15,6 +15,7 @@ mod logs;
 mod mesh_tasks;
 mod processes;
 mod runner;
+pub(crate) mod running_tasks;
 mod strays;
 
 use std::collections::BTreeMap;
@@ -81,17 +82,6 @@ pub struct AgentHandle {
 }
 
 pub struct Agent;
-
-/// The first process of a running task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TaskProcess {
-    pub task: TaskId,
-    pub pid: i32,
-    /// Text that the name of the task's own control group contains: the ID of the container or of the process task.
-    pub group_name: String,
-    /// The task runs in a container, which always has its own control group.
-    pub is_container: bool,
-}
 
 /// State that the agent shares with the task runners and the journal writer.
 pub struct AgentState {
@@ -249,24 +239,6 @@ impl AgentHandle {
     /// Returns the number of tasks in state `Running`.
     pub fn running_tasks(&self) -> usize {
         self.shared.table().count_running()
-    }
-
-    /// Returns the first process of each running task, from which the load of the task is measured. Ordered by task ID.
-    /// Containers that users have started on a cluster network are not included.
-    pub fn running_processes(&self) -> Vec<TaskProcess> {
-        let table = self.shared.table();
-        let processes = table.entries.iter().filter_map(|(task, entry)| {
-            let status = entry.status.borrow();
-            let container = status.container.as_ref().filter(|_| status.state == TaskState::Running)?;
-            let pid = i32::try_from(container.pid).ok().filter(|pid| *pid > 0)?;
-            let (group_name, is_container) = match entry.desired.borrow().spec.task.runtime {
-                RuntimeKind::Container => (container.id.clone(), true),
-                RuntimeKind::Process => (task.to_string(), false),
-                RuntimeKind::Fake | RuntimeKind::Attachment => return None,
-            };
-            Some(TaskProcess { task: *task, pid, group_name, is_container })
-        });
-        processes.collect()
     }
 
     /// Returns the IDs and versions of the secrets, configs and registry credentials that this node has in memory.

@@ -145,6 +145,8 @@ impl TrafficState {
                                     return None;
                                 }
                                 self.record_connection(way, endpoint.task, true);
+                            } else {
+                                self.links.suspect(endpoint.node);
                             }
                         }
                     }

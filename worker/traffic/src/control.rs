@@ -208,6 +208,8 @@ async fn answer(inner: Arc<TrafficState>, mut stream: TransportStream) {
             respond(stream, &traffic).await;
         }
         TrafficRequest::Responses => respond(stream, &inner.http.stats.read()).await,
+        TrafficRequest::RouteResults => respond(stream, &inner.http.results.take()).await,
+        TrafficRequest::SuspectNodes => respond(stream, &inner.links.take_suspects()).await,
         TrafficRequest::BlockedNodes => respond(stream, &inner.check_blocked_nodes()).await,
     }
 }

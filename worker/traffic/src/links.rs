@@ -55,6 +55,8 @@ struct LinkTable {
     turn: usize,
     /// Nodes that have responded over QUIC since their last link.
     reached_over_quic: BTreeSet<NodeId>,
+    /// Nodes that have not responded to a client since the daemon has last asked for them.
+    suspects: BTreeSet<NodeId>,
 }
 
 #[derive(Default)]
@@ -174,6 +176,14 @@ impl NodeLinks {
         }
         link.mux.close();
         self.lock().open.remove(&key);
+    }
+
+    pub fn suspect(&self, node: NodeId) {
+        self.lock().suspects.insert(node);
+    }
+
+    pub fn take_suspects(&self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.lock().suspects)
     }
 
     pub fn record_quic_response(&self, node: NodeId) {

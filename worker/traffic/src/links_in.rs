@@ -51,7 +51,10 @@ async fn serve_link(inner: &Arc<TrafficState>, requested: RequestedLink) -> io::
     let denied = || io::Error::from(io::ErrorKind::PermissionDenied);
     let key = match requested.purpose {
         LinkPurpose::Probe if inner.links.permits(node) => return requested.confirm().await.map(drop),
-        LinkPurpose::Probe => return Err(denied()),
+        LinkPurpose::Echo if inner.links.permits(node) => {
+            return timeout(HANDSHAKE_TIME_MAX, requested.echo()).await?;
+        }
+        LinkPurpose::Probe | LinkPurpose::Echo => return Err(denied()),
         LinkPurpose::Bulk(number) => {
             let link = inner.links.find((node, number)).ok_or_else(denied)?;
             return link.mux.run(MuxLane::Bulk, requested.confirm().await?).await;

@@ -147,6 +147,10 @@ pub enum TrafficRequest {
     BlockedNodes,
     /// Returns `ResponsesByVersion`.
     Responses,
+    /// Returns the `RequestsByClient` of each route since the last such request.
+    RouteResults,
+    /// Returns the nodes that have not responded since the last such request.
+    SuspectNodes,
 }
 
 /// A request of the traffic process. The daemon does not trust it.

@@ -4,7 +4,7 @@
 //! `/proc/net` are read instead. They list every connection and are therefore much slower.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -179,14 +179,33 @@ fn read_tables(protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
         .collect()
 }
 
-/// Counts the ports on which the network namespace of a process accepts TCP connections from outside.
-pub fn count_listeners(process: i64, ports: &[u16]) -> usize {
-    let tables = ["tcp", "tcp6"].map(|name| read_table(&format!("/proc/{process}/net/{name}")));
-    let is_open = |port: &&u16| {
-        let mut sockets = tables.iter().flatten().flat_map(|table| listed(table, PortProtocol::Tcp, **port));
-        sockets.any(|socket| !socket.address.is_loopback())
-    };
-    ports.iter().filter(is_open).count()
+/// Returns those of `ports` on which the network namespace of a process accepts TCP connections. A listener on a loopback
+/// address only counts `with_loopback`.
+pub fn open_ports(process: i64, ports: &[u16], with_loopback: bool) -> Vec<u16> {
+    let mut open = Vec::new();
+    for name in ["tcp", "tcp6"] {
+        if open.len() == ports.len() {
+            break;
+        }
+        let table = read_listeners(&format!("/proc/{process}/net/{name}")).unwrap_or_default();
+        for port in ports {
+            let sockets = listed(&table, PortProtocol::Tcp, *port);
+            if !open.contains(port)
+                && sockets.iter().any(|socket| with_loopback || !socket.address.is_loopback())
+            {
+                open.push(*port);
+            }
+        }
+    }
+    open
+}
+
+/// Reads the heading and the listeners of a TCP table. They precede the connections, of which a server can have thousands.
+fn read_listeners(path: &str) -> Option<String> {
+    let lines =
+        BufReader::new(File::open(path).ok()?.take(SOCKET_TABLE_BYTES_MAX)).lines().map_while(Result::ok);
+    let is_wanted = |line: &String| matches!(line.split_whitespace().nth(3), Some("st" | "0A"));
+    Some(lines.take_while(is_wanted).collect::<Vec<_>>().join("\n"))
 }
 
 fn read_table(path: &str) -> Option<String> {
@@ -246,7 +265,7 @@ mod tests {
         for (address, expected) in [("0.0.0.0:0", 1), ("127.0.0.1:0", 0)] {
             let listener = std::net::TcpListener::bind(address).unwrap();
             let port = listener.local_addr().unwrap().port();
-            assert_eq!(count_listeners(std::process::id().into(), &[1, port]), expected, "{address}");
+            assert_eq!(open_ports(std::process::id().into(), &[1, port], false).len(), expected, "{address}");
         }
     }
 

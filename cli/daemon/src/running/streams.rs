@@ -171,6 +171,7 @@ impl RunningNode {
                 // If the queue is full, the stream is closed, and the other node reports an error to its user.
                 let _ = self.setup.api_streams.try_send(incoming);
             }
+            StreamKind::WayBack => self.serve_way_back(incoming),
             _ => self.route_to_manager(incoming),
         }
     }

@@ -63,6 +63,7 @@ pub struct IssueRow {
 /// services and problems, the heading is `No services yet`.
 pub fn title(data: &ClusterOverview, filter: &str) -> String {
     match data.problems.len() as u64 {
+        0 if data.known_problems > 0 => text::count(data.known_problems, "known problem"),
         0 if is_new(data, filter) => "No services yet".into(),
         0 => "All well".into(),
         problems if problems >= OVERVIEW_PROBLEMS_MAX as u64 => format!("{problems}+ problems"),
@@ -76,7 +77,7 @@ pub fn part(data: &ClusterOverview, filter: &str, context: &PageContext) -> Part
     let is_new_text = |text: &String| data.problems.iter().all(|problem| problem.effect != *text);
     let mut template = Problems {
         title: title(data, filter),
-        is_well: data.problems.is_empty() && !is_new,
+        is_well: data.problems.is_empty() && !is_new && data.known_problems == 0,
         rollouts: match rollouts.len() as u64 {
             0 => String::new(),
             count => text::count(count, "rollout"),

@@ -175,6 +175,7 @@ pub fn cluster() -> ClusterOverview {
         deployed_at: ago(seconds),
     };
     ClusterOverview {
+        known_problems: 0,
         time: NOW.to_rfc3339(),
         leader: "manager2".into(),
         upgrade: None,

@@ -1,6 +1,6 @@
 //! `swarm doctor`: lists the problems of the cluster, each with the command that helps.
 
-use model::engine_api::problem::{Problem, ProblemSeverity};
+use model::engine_api::problem::{KnownProblemRequest, Problem, ProblemSeverity};
 use model::engine_api::system::{GossipMember, LocalNodeState, RemoteManager, SwarmInfo};
 use model::engine_api::upgrade::UpgradeStatus;
 use model::time::{Clock, Timestamp};
@@ -23,6 +23,7 @@ use crate::output::{human, note, print};
 Examples:
   swarm doctor
   swarm doctor --production
+  swarm doctor --known shop_legacy
   swarm doctor --format '{{.Name}}: {{.Problem}}'
 
 Columns for --format:
@@ -31,6 +32,15 @@ pub struct Args {
     /// Also check the list for production: three managers, backups, notifications and an entry address
     #[arg(long)]
     pub production: bool,
+    /// Also show the problems that are marked as known
+    #[arg(short, long)]
+    pub all: bool,
+    /// Mark problems as known until they end: the name of an object, a kind of problem, or NAME/KIND
+    #[arg(long, value_name = "PROBLEM", conflicts_with = "forget")]
+    pub known: Option<String>,
+    /// Remove the mark that --known has set
+    #[arg(long, value_name = "PROBLEM")]
+    pub forget: Option<String>,
 
     #[command(flatten)]
     pub list: ListFlags,
@@ -52,14 +62,21 @@ const LISTING: Listing<'_> = Listing {
 };
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
+    if let Some(selector) = args.known.clone().or(args.forget) {
+        return mark(client, KnownProblemRequest { selector, known: args.known.is_some() }).await;
+    }
     let path = if args.production { "/swarm/x/problems?production=true" } else { "/swarm/x/problems" };
     let mut problems: Vec<Problem> = match client.get(path).await {
         Ok(problems) => problems,
         Err(error) => return Err(explain(error, client).await),
     };
     problems.iter_mut().for_each(|problem| problem::prepare(problem, &client.options));
+    let known = problems.iter().filter(|problem| problem.known).count();
+    let new = problems.len() - known;
+    problems.retain(|problem| args.all || !problem.known);
     let now = SystemClock.now();
     match args.list.format {
+        ListFormat::Table if problems.is_empty() && known > 0 => print("No new problems found.\n")?,
         ListFormat::Table if problems.is_empty() => {
             print("No problems found.\n")?;
             // An unfinished upgrade is not a problem if all nodes have the same version.
@@ -77,11 +94,27 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
             print(&LISTING.show(&args.list, false, &rows)?)?;
         }
     }
-    match problems.len() {
+    if known > 0 && !args.all {
+        note(
+            &client
+                .options
+                .add_to_text(&format!("Known problems: {known}. `swarm doctor --all` shows them.")),
+        );
+    }
+    match new {
         0 => Ok(()),
         1 => Err(CommandFailure::new(ExitReason::Failed, "\n1 problem found").into()),
         count => Err(CommandFailure::new(ExitReason::Failed, format!("\n{count} problems found")).into()),
     }
+}
+
+async fn mark(client: &ApiClient, request: KnownProblemRequest) -> anyhow::Result<()> {
+    let problems: Vec<Problem> = client.post_for("/swarm/x/problems/known", &request).await?;
+    let state = if request.known { "is marked as known" } else { "is no longer marked as known" };
+    for Problem { object, kind, .. } in problems {
+        print(&format!("{} {state}.\n", printable(&format!("{}/{kind}", object.name))))?;
+    }
+    Ok(())
 }
 
 /// Explains why this node cannot report the problems of the cluster, and what users can do next. `error` is the error
@@ -161,6 +194,7 @@ fn describe(problem: &Problem, now: Timestamp) -> String {
         (kind, name) if kind == name => kind.to_owned(),
         (kind, name) => format!("{kind} {name}"),
     };
-    let head = format!("{}: {object}{duration}", severity(problem).to_uppercase());
+    let level = if problem.known { "known" } else { severity(problem) };
+    let head = format!("{}: {object}{duration}", level.to_uppercase());
     format!("{head}\n{}", problem::describe(problem))
 }

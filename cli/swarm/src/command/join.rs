@@ -6,7 +6,8 @@ use serde_json::Value;
 use super::cluster_flags::member_or_null;
 use super::init::LocalNodeFlags;
 use crate::client::ApiClient;
-use crate::output::print_line;
+use crate::output::problem::printable;
+use crate::output::{note, print_line};
 
 /// Join a cluster as a worker or manager
 ///
@@ -47,5 +48,13 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         _ => "worker",
     };
     print_line(&format!("This node joined a swarm as a {role}."))?;
+    warn_about_way_back(client).await;
     Ok(())
+}
+
+/// Prints a warning if the managers cannot connect to a node that has joined.
+pub async fn warn_about_way_back(client: &ApiClient) {
+    if let Ok(Some(warning)) = client.get::<Option<String>>("/swarm/x/way-back").await {
+        note(&format!("Warning: {}", printable(&warning)));
+    }
 }

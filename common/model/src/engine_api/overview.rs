@@ -32,6 +32,8 @@ document! {
         pub desired_tasks: u64,
 
         when_set:
+        /// Number of problems that a user has marked as known. `problems` omits them.
+        pub known_problems: u64,
         pub upgrade: Option<UpgradeStatus>,
         /// Stacks of the services in `services`.
         pub stacks: Vec<StackOverview>,

@@ -34,6 +34,16 @@ document! {
         pub hostname: String,
         /// Last output of a failing health check or backup command. Hidden from viewers.
         pub output: String,
+        /// `true` if a user has marked the problem as known. It then causes no notification, and is only counted.
+        pub known: bool,
+    }
+
+    /// Body of `POST /swarm/x/problems/known`, which returns the problems that it has marked or unmarked.
+    pub struct KnownProblemRequest {
+        always:
+        /// The name of an object, the kind of a problem, or both as `NAME/KIND`.
+        pub selector: String,
+        pub known: bool,
     }
 
     /// Whether a service works, and if not, why. All commands, the dashboard and the metrics use this verdict.

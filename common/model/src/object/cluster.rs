@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backup_target::BackupTarget;
 use super::client::Clients;
+use super::doubt::KnownProblem;
 use super::entry::ClusterEntry;
 use super::http::HttpState;
 use super::registry::RegistryLogin;
@@ -54,6 +55,8 @@ pub struct Cluster {
     pub job_labels: JobLabelSettings,
     #[serde(default, skip_serializing_if = "is_default")]
     pub stack_access: StackAccess,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub known_problems: Vec<KnownProblem>,
     /// Raft ID of the manager that has last returned the cluster to an earlier state, or 0 if this has never happened.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_by: u64,
@@ -81,6 +84,7 @@ impl Cluster {
             at_rest: EncryptionAtRest::default(),
             registry_logins: BTreeMap::new(),
             backup_targets: BTreeMap::new(),
+            known_problems: Vec::new(),
             http: HttpState::default(),
             job_labels: JobLabelSettings::default(),
             stack_access: StackAccess::default(),

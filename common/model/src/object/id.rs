@@ -149,6 +149,10 @@ id_type!(
     MaintenanceId
 );
 id_type!(
+    /// ID of a stored problem that the leader has observed.
+    DoubtId
+);
+id_type!(
     /// ID of a service.
     ServiceId
 );

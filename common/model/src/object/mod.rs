@@ -10,6 +10,7 @@ pub mod client;
 pub mod cluster;
 pub mod container;
 pub mod data_stamp;
+pub mod doubt;
 pub mod entry;
 pub mod group;
 pub mod http;
@@ -67,8 +68,8 @@ pub use client::{AccessRole, ClientRecord, ClientSerial};
 pub use cluster::{Cluster, ClusterSpec, LivenessPreset};
 pub use http::ManagedCertificate;
 pub use id::{
-    CertificateId, ClusterId, MaintenanceId, NetworkId, NodeId, NotificationTargetId, PayloadId, ServiceId,
-    StackRevisionId, TaskId, VolumeCopyId, VolumeJobId,
+    CertificateId, ClusterId, DoubtId, MaintenanceId, NetworkId, NodeId, NotificationTargetId, PayloadId,
+    ServiceId, StackRevisionId, TaskId, VolumeCopyId, VolumeJobId,
 };
 pub use level::{Feature, FeatureLevel};
 pub use maintenance::Maintenance;
@@ -106,6 +107,7 @@ pub enum ObjectKind {
     NotificationTarget,
     Maintenance,
     TrialRecord,
+    Doubt,
 }
 
 impl std::fmt::Display for ObjectKind {
@@ -125,6 +127,7 @@ impl std::fmt::Display for ObjectKind {
             ObjectKind::NotificationTarget => "notification target",
             ObjectKind::Maintenance => "maintenance",
             ObjectKind::TrialRecord => "trial record",
+            ObjectKind::Doubt => "doubt",
         })
     }
 }

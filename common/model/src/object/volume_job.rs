@@ -89,6 +89,8 @@ pub struct RestoreJob {
 pub struct BackupRecord {
     /// Start of the last complete backup.
     pub last_at: Option<Timestamp>,
+    /// Name of the target that has received the last complete backup.
+    pub last_target: Option<String>,
     /// Set if the last backup has failed.
     pub failure: Option<JobFailure>,
     /// Set if the last restore has failed.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::assignment::hash_words;
 use super::codec::is_default;
 use crate::object::http::DomainChallenge;
 use crate::object::sensitive::Sensitive;
@@ -66,6 +67,13 @@ pub struct HttpRoute {
     /// An empty value removes the header.
     pub request_headers: Vec<(String, String)>,
     pub response_headers: Vec<(String, String)>,
+}
+
+impl HttpRoute {
+    /// Returns a number that identifies the route on all nodes.
+    pub fn key(&self) -> u64 {
+        hash_words(self.service.0 as u64, self.host.bytes().chain(self.path.bytes()).map(u64::from))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

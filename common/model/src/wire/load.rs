@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::codec::is_default;
+use super::evidence::NodeEvidence;
 use crate::object::{ServiceId, TaskId};
 use crate::time::Timestamp;
 
@@ -22,6 +23,8 @@ pub struct LoadReport {
     /// At most `LOAD_REPORT_TASKS_MAX`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exclusions: Vec<TaskExclusion>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub evidence: NodeEvidence,
 }
 
 /// A port of a task that a node has excluded from its traffic, and that has not worked since.

@@ -6,6 +6,7 @@ pub mod backups;
 pub mod blobs;
 pub mod codec;
 mod decoder;
+pub mod evidence;
 pub mod http;
 pub mod images;
 pub mod join;

@@ -447,6 +447,7 @@ fn is_open_to_key_only(kind: StreamKind) -> bool {
         | StreamKind::VolumeOrder
         | StreamKind::VolumeTransfer
         | StreamKind::Blob
+        | StreamKind::WayBack
         | StreamKind::Api => false,
     }
 }

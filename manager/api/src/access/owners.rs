@@ -120,6 +120,7 @@ pub(super) fn changed_stack(
         | ProposedChange::Node(_)
         | ProposedChange::Task(_)
         | ProposedChange::ManagedCertificate(_)
+        | ProposedChange::Doubt(_)
         | ProposedChange::NotificationTarget(_)
         | ProposedChange::Maintenance(_)
         | ProposedChange::TrialRecord(_)

@@ -2,16 +2,21 @@
 //! endpoints.
 
 use control::problems::find_for_production;
+use control::problems::known::{self, KNOWN_PROBLEMS_MAX};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use model::engine_api::access::CallerInfo;
+use model::engine_api::problem::KnownProblemRequest;
 use model::engine_api::program::ManagerList;
 use model::metrics;
+use model::object::Cluster;
+use store::{ObjectWrite, ProposedChange};
 
 use crate::access::redact;
-use crate::context::{ApiCall, ApiContext};
+use crate::context::{ApiCall, ApiContext, change};
 use crate::host::LabFault;
 use crate::http::body::full_body;
 use crate::http::error::ApiError;
+use crate::http::request::shortened;
 use crate::http::response::{self, ApiResult};
 
 /// Returns the state of the Raft group, as this manager knows it. Needs no leader, so that it also works while other
@@ -42,6 +47,44 @@ pub(crate) async fn problems(context: &ApiContext, call: ApiCall) -> ApiResult {
     let mut problems = finding.await?;
     problems.iter_mut().for_each(|problem| redact::problem(call.role(), problem));
     response::json(&problems)
+}
+
+/// Marks the selected problems as known, or removes their marks. Also removes the marks of problems that have ended.
+pub(crate) async fn mark_problems(context: &ApiContext, mut call: ApiCall) -> ApiResult {
+    let request: KnownProblemRequest = call.json(context).await?;
+    let control = context.control()?;
+    let finding = context.compute({
+        let control = control.clone();
+        move || [control.problems(), control.find_problems(find_for_production)].concat()
+    });
+    let (selected, others): (Vec<_>, Vec<_>) =
+        finding.await?.into_iter().partition(|problem| known::is_selected(problem, &request.selector));
+    if selected.is_empty() {
+        return Err(ApiError::invalid(format!(
+            "no problem matches '{}'. `swarm doctor --all` lists the problems",
+            shortened(&request.selector)
+        )));
+    }
+    change(&*control, &call.caller, |tables| {
+        let mut next = Cluster::clone(tables.cluster().ok_or_else(ApiError::manager_not_ready)?);
+        next.known_problems = known::marks_of(&next.known_problems, &others);
+        if request.known {
+            next.known_problems.extend(selected.iter().map(|problem| known::mark(problem, control.now())));
+        }
+        if next.known_problems.len() > KNOWN_PROBLEMS_MAX {
+            return Err(ApiError::invalid(format!(
+                "cannot mark more than {KNOWN_PROBLEMS_MAX} problems as known"
+            )));
+        }
+        Ok((vec![ProposedChange::Cluster(ObjectWrite::update(next))], ()))
+    })
+    .await?;
+    response::json(&selected)
+}
+
+/// Returns a warning if a manager cannot connect to this node, and otherwise `null`.
+pub(crate) async fn way_back(context: &ApiContext, _: ApiCall) -> ApiResult {
+    response::json(&context.host.test_way_back().await)
 }
 
 pub(crate) async fn gossip(context: &ApiContext, _: ApiCall) -> ApiResult {

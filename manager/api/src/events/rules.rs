@@ -23,6 +23,7 @@ pub fn event_of(changed: &AppliedChange, tables: &Tables, at: Timestamp) -> Opti
         | AppliedChange::StackRevision { .. }
         | AppliedChange::VolumeJob { .. }
         | AppliedChange::ManagedCertificate { .. }
+        | AppliedChange::Doubt { .. }
         | AppliedChange::NotificationTarget { .. }
         | AppliedChange::Maintenance { .. }
         | AppliedChange::TrialRecord { .. }

@@ -18,6 +18,7 @@ use model::engine_api::network::{CreateRequest, UpdateRequest};
 use model::engine_api::node::NodeSpec;
 use model::engine_api::notification::NotificationTargetRequest;
 use model::engine_api::payload::{PayloadSpec, RotateRequest};
+use model::engine_api::problem::KnownProblemRequest;
 use model::engine_api::reboot::RebootRequest;
 use model::engine_api::registry::RegistryLoginRequest;
 use model::engine_api::secret_provider::SecretAnswer;
@@ -52,6 +53,7 @@ request_bodies!(
     ClientCertRequest,
     CreateRequest,
     EntryRequest,
+    KnownProblemRequest,
     ExecCreateRequest,
     ExecStartRequest,
     HttpSettingsRequest,

@@ -213,6 +213,7 @@ impl LogResponse {
                 | AppliedChange::VolumeCopy { .. }
                 | AppliedChange::VolumeJob { .. }
                 | AppliedChange::ManagedCertificate { .. }
+                | AppliedChange::Doubt { .. }
                 | AppliedChange::NotificationTarget { .. }
                 | AppliedChange::Maintenance { .. }
                 | AppliedChange::TrialRecord { .. }

@@ -105,12 +105,19 @@ fn describe(view: &OverviewView<'_>, query: &ServiceQuery) -> ClusterOverview {
     ClusterOverview {
         time: view.now.to_rfc3339(),
         leader: leader.map(|node| node.hostname_or_id()).unwrap_or_default(),
-        problems: view.problems.iter().take(OVERVIEW_PROBLEMS_MAX).cloned().collect(),
+        known_problems: view.problems.iter().filter(|problem| problem.known).count() as u64,
+        problems: view
+            .problems
+            .iter()
+            .filter(|problem| !problem.known)
+            .take(OVERVIEW_PROBLEMS_MAX)
+            .cloned()
+            .collect(),
         nodes: nodes::nodes(view, &counts),
         services: services
             .shown
             .iter()
-            .map(|row| services::describe(tables, row, judge.verdict(&row.service).state))
+            .map(|row| services::describe(tables, row, judge.observed_verdict(&row.service).state))
             .collect(),
         service_count: services.count,
         running_tasks: services.running_tasks,

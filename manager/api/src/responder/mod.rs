@@ -108,7 +108,7 @@ fn concerns_cluster(path: &[String]) -> bool {
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     match path.as_slice() {
         ["nodes" | "services" | "tasks" | "secrets" | "configs", ..] => true,
-        ["swarm", "x", "gossip" | "mesh" | "metrics" | "debug" | "lab" | "restore", ..] => false,
+        ["swarm", "x", "gossip" | "mesh" | "metrics" | "debug" | "lab" | "restore" | "way-back", ..] => false,
         ["swarm", "init" | "join" | "leave" | "unlock", ..] => false,
         ["swarm", ..] => true,
         _ => false,

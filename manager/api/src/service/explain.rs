@@ -41,7 +41,9 @@ pub(crate) async fn explain(context: &ApiContext, call: ApiCall) -> ApiResult {
     let has_leader = view.control.leader().is_some();
     let exclusions = if has_leader && limit.is_none() { exclusions(&view, &service).await } else { None };
     let explaining = context.compute(move || {
-        let verdict = ServiceJudge::new(&tables, now, has_leader).verdict(&service);
+        let mut judge = ServiceJudge::new(&tables, now, has_leader);
+        // Commands that wait for a change request no details. A doubt from before the change must not end their wait.
+        let verdict = if with_details { judge.observed_verdict(&service) } else { judge.verdict(&service) };
         match limit {
             None => Explanation {
                 verdict,

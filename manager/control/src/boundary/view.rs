@@ -58,6 +58,8 @@ impl<'a> StackView<'a> {
             &mut shown,
             all.certificates.iter().filter(|certificate| domains.contains(&certificate.domain)).cloned(),
         );
+        // A doubt only becomes a problem if the tables also contain the object that it concerns.
+        add(&mut shown, all.doubts.iter().cloned());
         add(&mut shown, all.nodes.iter().map(|node| self.node(node)));
         add(&mut shown, all.cluster().map(|cluster| self.cluster(cluster, &domains)));
         shown
@@ -97,6 +99,7 @@ impl<'a> StackView<'a> {
             | AppliedChange::Attachment { .. }
             | AppliedChange::VolumeJob { .. }
             | AppliedChange::ManagedCertificate { .. }
+            | AppliedChange::Doubt { .. }
             | AppliedChange::NotificationTarget { .. }
             | AppliedChange::Maintenance { .. }
             | AppliedChange::TrialRecord { .. } => false,
@@ -167,6 +170,7 @@ impl<'a> StackView<'a> {
             subnet_size: cluster.subnet_size,
             backup_targets: cluster.backup_targets.clone(),
             job_labels: cluster.job_labels,
+            known_problems: cluster.known_problems.clone(),
             entry: cluster.entry.clone(),
             http: HttpState { settings: cluster.http.settings.clone(), owners },
             stack_access: StackAccess { sandboxed, shares, ..StackAccess::default() },

@@ -109,6 +109,7 @@ pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
         | AppliedChange::Attachment { .. }
         | AppliedChange::VolumeCopy { .. }
         | AppliedChange::VolumeJob { .. }
+        | AppliedChange::Doubt { .. }
         | AppliedChange::NotificationTarget { .. }
         | AppliedChange::Maintenance { .. }
         | AppliedChange::TrialRecord { .. } => false,

@@ -30,6 +30,7 @@ use serde::{Deserialize, Serialize};
 pub use self::overview::OverviewLoad;
 use self::view::LoadView;
 use self::windows::LoadWindows;
+use crate::evidence::NodeReports;
 use crate::rollouts::ReportedTraffic;
 use crate::scaling::{ServiceUsage, TaskUsage, scaled_services};
 use store::Tables;
@@ -59,6 +60,8 @@ impl LeaderLoad {
         let is_accepted = self.lock().accepts_report(from, now);
         if is_accepted {
             let tasks = windows::tasks_of_node(tables, from, report.tasks);
+            let samples = tasks.iter().map(|task| (task.service, task.sample));
+            self.lock().evidence.record(from, report.evidence, samples, now);
             self.lock().record(from, report.node, tasks, report.requests, report.exclusions, now);
         }
         is_accepted
@@ -127,6 +130,10 @@ impl LeaderLoad {
             }
         }
         usages
+    }
+
+    pub(crate) fn evidence(&self) -> NodeReports {
+        self.lock().evidence.clone()
     }
 
     /// Returns the traffic of rollouts in the reports that have arrived after this time.

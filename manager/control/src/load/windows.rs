@@ -16,9 +16,11 @@ use store::Tables;
 
 use super::history::{LoadHistory, interval_at};
 use super::values::LoadValues;
+use crate::evidence::NodeReports;
 
 #[derive(Debug, Default)]
 pub struct LoadWindows {
+    pub(super) evidence: NodeReports,
     nodes: BTreeMap<NodeId, NodeWindow>,
     services: BTreeMap<ServiceId, LoadHistory>,
     /// When the current values were last added to the histories, or when the first report arrived if this has not

@@ -51,7 +51,9 @@ fn record_problems(
     let mut items: Vec<NotificationItem> = over.into_values().map(ended).collect();
     // A target does not get the problem about its own failed deliveries.
     let own_id = target.id.to_string();
-    for (key, problem) in watch.begun(view.now).filter(|(_, problem)| problem.object.id != own_id) {
+    for (key, problem) in
+        watch.begun(view.now).filter(|(_, problem)| problem.object.id != own_id && !problem.known)
+    {
         if !target.open_problems.contains_key(key) && target.open_problems.len() < OPEN_PROBLEMS_MAX {
             target.open_problems.insert(key.clone(), opened(problem));
             items.push(begun(problem));

@@ -3,12 +3,15 @@
 //! Each topic has its problems in its own folder. This folder has the rest: quorum and versions (`cluster`), client
 //! certificates (`clients`), and the checklist for production (`production`).
 //!
+//! The rules only explain. What no observation confirms is a problem even without a rule (`evidence`).
+//!
 //! `swarm doctor`, the dashboard and the metrics show the same problems.
 //!
 //! This folder is pure.
 
 mod clients;
 pub(crate) mod cluster;
+pub mod known;
 mod production;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -25,7 +28,7 @@ use model::object::NodeId;
 use model::time::Timestamp;
 use store::Tables;
 
-use crate::{ControlTopic, images};
+use crate::{ControlTopic, evidence, images};
 
 /// Maximum length of each text that describes a problem. The limit is necessary because nodes provide parts of these
 /// texts.
@@ -47,15 +50,18 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
     let without_topic =
         [cluster::problems, clients::problems, images::problems::single_copies].map(|rule| rule(view));
     let of_topics = ControlTopic::ALL.iter().map(|topic| topic.problems(view));
-    cleaned_and_sorted(without_topic.into_iter().chain(of_topics).flatten().collect())
+    let mut problems: Vec<_> = without_topic.into_iter().chain(of_topics).flatten().collect();
+    problems.extend(evidence::problems::unexplained(view.tables, &problems));
+    cleaned_and_sorted(view.tables, problems)
 }
 
 /// Returns what the cluster lacks for production. These are no problems for a cluster that is only used for tests.
 pub fn find_for_production(view: &ProblemView<'_>) -> Vec<Problem> {
-    cleaned_and_sorted(production::problems(view))
+    cleaned_and_sorted(view.tables, production::problems(view))
 }
 
-fn cleaned_and_sorted(mut problems: Vec<Problem>) -> Vec<Problem> {
+fn cleaned_and_sorted(tables: &Tables, mut problems: Vec<Problem>) -> Vec<Problem> {
+    known::apply_marks(tables, &mut problems);
     for Problem { object, summary, effect, .. } in &mut problems {
         [&mut object.name, summary, effect].into_iter().for_each(make_printable);
     }

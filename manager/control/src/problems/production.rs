@@ -1,6 +1,9 @@
 //! The checklist for production (`swarm doctor --production`): what a cluster lacks to run without attention.
 
+use std::path::Path;
+
 use model::engine_api::problem::Problem;
+use model::object::backup_target::BackupLocation;
 use model::object::{Cluster, VolumeCopy};
 use model::policy::backup::can_be_copied;
 use model::policy::data::LostDataPolicy;
@@ -14,7 +17,11 @@ use crate::volumes::problems::backups;
 pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     let Some(settings) = view.tables.cluster() else { return Vec::new() };
     let of_cluster = [few_managers(view), no_notifications(view), no_entry_address(view, settings)];
-    let of_volumes = view.tables.volume_copies.iter().map(|copy| no_backup(view, copy));
+    let of_volumes = view
+        .tables
+        .volume_copies
+        .iter()
+        .map(|copy| no_backup(view, copy).or_else(|| backup_next_to_data(view, copy)));
     of_cluster.into_iter().chain(of_volumes).flatten().collect()
 }
 
@@ -54,6 +61,22 @@ fn no_entry_address(view: &ProblemView<'_>, settings: &Cluster) -> Option<Proble
         summary: "The cluster has neither an entry address nor an external load balancer".into(),
         effect: "If the machine to which a domain points fails, visitors get no response.".into(),
         ..missing(view, "no-entry-address", "entry", "https")
+    })
+}
+
+fn backup_next_to_data(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> {
+    let (_, policy) = backup::policy(view.tables, copy).filter(|(_, policy)| policy.schedule.is_some())?;
+    let BackupLocation::Folder { node, path } = &backup::target(view.tables, &policy.target).ok()?.location
+    else {
+        return None;
+    };
+    let description = view.tables.nodes.get(*node)?.description.as_ref()?;
+    let is_remote = description.network_folders.iter().any(|folder| Path::new(path).starts_with(folder));
+    (*node == copy.node && !copy.is_outdated && !is_remote).then(|| Problem {
+        object: backups::problem(copy, "", String::new(), view.now).object,
+        summary: format!("The backups are stored on {}, like the data itself", copy.hostname),
+        effect: "They are lost together with the machine. Use a target on another node, or in S3.".into(),
+        ..missing(view, "backup-on-same-node", "", "backups")
     })
 }
 

@@ -7,7 +7,7 @@ use store::{AppliedChange, ProposedChange, Tables};
 
 use super::pass::Ctx;
 use super::planner::Planner;
-use super::problems::{lasting, listeners};
+use super::problems::lasting;
 use crate::placement;
 use crate::problems::ProblemView;
 use crate::topic::{
@@ -86,6 +86,6 @@ impl Topic for ServiceControl {
     }
 
     fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
-        [lasting::problems(view), listeners::problems(view), placement::problems::problems(view)].concat()
+        [lasting::problems(view), placement::problems::problems(view)].concat()
     }
 }

@@ -10,11 +10,13 @@ use http::StatusCode;
 use model::engine_api::problem::Problem;
 use model::error_chain::Report;
 use model::foreign_text;
+use model::object::backup_target::BackupLocation;
 use model::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate};
 use model::object::maintenance::NodeReplacement;
 use model::object::{NodeId, NotificationTarget, NotificationTargetId, ServiceId, VolumeJobId};
 
 use crate::domains::orders::{OrderFailure, RenewalAdvice};
+use crate::evidence::{Observations, TargetListing, UnconfirmedClaims};
 use crate::notifications::notices::Notice;
 use crate::rollouts::{PathCheck, QueryCheck};
 use crate::scaling::QueryResult;
@@ -28,6 +30,10 @@ const REASON_CHARS_MAX: usize = 200;
 pub enum ControlEffect {
     /// Reports `EffectEvent::ProblemsObserved`. This reads all objects, and would delay a failover in the loop itself.
     ObserveProblems,
+    /// Runs `evidence::compare`, which reads all tasks. Reports `EffectEvent::EvidenceCompared`.
+    CompareEvidence(Observations),
+    /// Reports `EffectEvent::BackupsListed`.
+    ListBackups { target: String, location: BackupLocation },
     /// Sends the oldest message of the target, or a heartbeat. Reports `EffectEvent::Notified`.
     Notify(Arc<NotificationTarget>),
     /// Reports `EffectEvent::ScaleQueried`.
@@ -64,6 +70,11 @@ pub struct CertificateRequest {
 
 #[derive(Clone, Debug)]
 pub enum EffectEvent {
+    EvidenceCompared(UnconfirmedClaims),
+    BackupsListed {
+        target: String,
+        listing: Arc<TargetListing>,
+    },
     ProblemsObserved {
         problems: Vec<Problem>,
         notices: Vec<Notice>,

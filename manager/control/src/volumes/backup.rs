@@ -247,7 +247,10 @@ pub(super) fn record_result(tables: &Tables, stored: &mut StoredJob, at: Timesta
                 if planned.schedule.is_none() || (target, *mode) == (&planned.target, planned.mode) =>
             {
                 record.failure = job.failure(record.failure.as_ref(), at);
-                record.last_at = if record.failure.is_none() { Some(at) } else { record.last_at };
+                if record.failure.is_none() {
+                    record.last_at = Some(at);
+                    record.last_target = Some(target.clone());
+                }
             }
             VolumeJobKind::Restore(_) => record.restore_failure = job.failure(None, at),
             VolumeJobKind::Backup { .. }

@@ -48,6 +48,7 @@ pub fn can_make_due(change: &AppliedChange) -> bool {
         | AppliedChange::StackRevision { .. }
         | AppliedChange::Attachment { .. }
         | AppliedChange::ManagedCertificate { .. }
+        | AppliedChange::Doubt { .. }
         | AppliedChange::NotificationTarget { .. }
         | AppliedChange::Maintenance { .. }
         | AppliedChange::TrialRecord { .. } => false,

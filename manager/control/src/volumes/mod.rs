@@ -34,6 +34,7 @@ use model::object::volume_job::{VolumeJob, VolumeJobKind};
 use model::object::{LocalData, NodeId, VolumeCopy, VolumeJobId};
 pub use rules::check;
 pub use stamps::restored_stamp;
+pub use standby::standby_interval;
 pub use steps::{JobRequest, JobStep, advance, start};
 use store::{ObjectWrite, ProposedChange, Tables};
 

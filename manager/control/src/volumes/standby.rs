@@ -45,15 +45,20 @@ pub(super) fn record_result(stored: &mut StoredJob, now: Timestamp) {
     }
 }
 
-pub(super) fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
-    if copy.is_outdated || tables.active_job(copy).is_some() || !matches!(copy.data, LocalData::Volume(_)) {
+/// Returns the interval at which the labels request a standby copy of this volume.
+pub fn standby_interval(tables: &Tables, copy: &VolumeCopy) -> Option<Duration> {
+    if copy.is_outdated || !matches!(copy.data, LocalData::Volume(_)) {
         return None;
     }
     let services = copy.users.keys().filter_map(|name| tables.service_by_name(name));
     let intervals = services
         .filter(|service| !service.removed && !service.spec().mode.is_global())
         .filter_map(|service| copy_interval(service.spec(), &copy.data));
-    let interval = intervals.min()?;
+    intervals.min()
+}
+
+pub(super) fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
+    let interval = standby_interval(tables, copy).filter(|_| tables.active_job(copy).is_none())?;
     let due = match tables.job_of(copy) {
         Some(job) if job.kind == VolumeJobKind::Standby && job.phase == VolumeJobPhase::Done => {
             job.since.plus(interval)

@@ -102,6 +102,7 @@ pub fn for_each_affected_node(
         | AppliedChange::StackRevision { .. }
         | AppliedChange::VolumeJob { .. }
         | AppliedChange::ManagedCertificate { .. }
+        | AppliedChange::Doubt { .. }
         | AppliedChange::NotificationTarget { .. }
         | AppliedChange::TrialRecord { .. } => {}
     }
@@ -146,6 +147,7 @@ pub fn mark_mesh_change(look: &mut mesh::DirtyMesh, tables: &Tables, change: &Ap
         | AppliedChange::VolumeCopy { .. }
         | AppliedChange::VolumeJob { .. }
         | AppliedChange::ManagedCertificate { .. }
+        | AppliedChange::Doubt { .. }
         | AppliedChange::NotificationTarget { .. }
         | AppliedChange::Maintenance { .. }
         | AppliedChange::TrialRecord { .. } => {}

@@ -13,18 +13,18 @@ pub(super) fn check(
     disks: &[Rows],
 ) -> Result<(), Violation> {
     let GuaranteeChecks { facts, requests, data, .. } = checks;
-    if report.has_problems {
-        return Ok(());
-    }
-    for service in &report.services {
+    for service in report.services.iter().filter(|service| !service.is_named && !report.blames_machines) {
         if service.replicas > 0 && facts.downtime(&service.name) > REPORT_TIME {
-            return violated("G12: no problem is reported, but a service has no working task", &service.name);
+            return violated("G12: `doctor` does not name a service without a working task", &service.name);
         }
         let is_silent =
             facts.now - requests.answered_at > REPORT_TIME && requests.failed_at > requests.answered_at;
         if service.name.ends_with("_web") && is_silent {
-            return violated("G12: no problem is reported, but all requests fail", &service.name);
+            return violated("G12: `doctor` does not name a service whose requests all fail", &service.name);
         }
+    }
+    if report.has_problems {
+        return Ok(());
     }
     for database in facts.working("db") {
         let Ok(interval) = humantime::parse_duration(database.variable("COPY")) else { continue };

@@ -8,7 +8,7 @@
 
 mod changes;
 mod data;
-mod doctor;
+pub mod doctor;
 mod entry;
 mod facts;
 pub mod harm;
@@ -41,6 +41,8 @@ pub struct Violation {
 /// What the cluster says about itself.
 pub struct ClusterReport {
     pub has_problems: bool,
+    /// `true` if `doctor` reports an error of a node or of the managers.
+    pub blames_machines: bool,
     pub services: Vec<ReportedService>,
     pub configs: BTreeSet<String>,
 }

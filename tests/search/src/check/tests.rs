@@ -23,7 +23,12 @@ fn checks() -> GuaranteeChecks {
 }
 
 fn report() -> ClusterReport {
-    ClusterReport { has_problems: false, services: Vec::new(), configs: BTreeSet::new() }
+    ClusterReport {
+        has_problems: false,
+        blames_machines: false,
+        services: Vec::new(),
+        configs: BTreeSet::new(),
+    }
 }
 
 /// Returns the violated guarantee, or an empty text.

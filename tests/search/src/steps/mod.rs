@@ -193,6 +193,9 @@ impl ScenarioRun {
         let configs = self.get(manager, "/configs")?;
         Ok(ClusterReport {
             has_problems: !problems.succeeded,
+            blames_machines: ["ERROR: node ", "ERROR: cluster"]
+                .iter()
+                .any(|head| problems.text.contains(head)),
             services: services.filter(|service| service.name.starts_with(STACK)).collect(),
             configs: items(&configs).map(|config| text(&config["Spec"]["Name"]).into()).collect(),
         })

@@ -6,7 +6,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use model::time::{Clock, Monotonic};
 use nix::sched::{CloneFlags, setns};
+use system::clock::SystemClock;
 
 use super::cluster::TableCluster;
 use super::kinds::{KINDS, KindTrait, ServiceKind};
@@ -24,6 +26,8 @@ pub struct ClientHistory {
     /// `None` if the last request has failed.
     pub page: Option<ReceivedPage>,
     pub failures: Vec<String>,
+    /// Time of the first failure since the last response.
+    pub failing_since: Option<Monotonic>,
     pub lost_rows: usize,
     acknowledged: BTreeSet<u64>,
 }
@@ -74,6 +78,8 @@ fn send_requests(kind: &ServiceKind, nodes: [usize; 2], history: &Weak<Mutex<Cli
             }
             Err(error) => history.failures.push(error.to_string()),
         }
+        history.failing_since =
+            history.failing_since.or(Some(SystemClock.monotonic())).filter(|_| response.is_err());
         history.page = response.ok();
     }
 }

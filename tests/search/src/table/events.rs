@@ -62,6 +62,8 @@ pub const EVENTS: &[TableEvent] = &[
     event("late-writer",        &[Single],          "start_late_writer",               Nothing,    &[Planned]),
     event("manager-cut-1s",     &[Workers],         "interrupt 1 1",                   Nothing,    &[]),
     event("manager-cut-3s",     &[Workers],         "interrupt 1 3",                   Nothing,    &[]),
+    event("broken-path",        &[Workers],         "drop_between_workers",            Nothing,    &[Slow]),
+    event("lost-large-packets", &[Workers],         "drop_large_packets",              Nothing,    &[Slow]),
     event("cut-1s",             SEVERAL,            "interrupt $TARGET 1",             Movable,    &[]),
     event("cut-3s",             SEVERAL,            "interrupt $TARGET 3",             Movable,    &[]),
     event("manager-cut-40s",    &[Workers],         "interrupt 1 40",                  Movable,    &[Slow]),
@@ -81,6 +83,7 @@ pub const EVENTS: &[TableEvent] = &[
     event("rollback",           &[Single, Managers], "roll_back",                      Everything, &[Planned, Lasting, Slow]),
     event("foreign-writers",    &[Single],          "start_foreign_writers",           WithData,   &[Lasting]),
     event("backup-tools",       &[Single],          "crash_next_to_backup_tools",      WithData,   &[Lasting]),
+    event("silent-servers",     &[Single, Workers], "silence_servers",                 Target,     &[Lasting, Slow]),
     event("crashed-containers", &[Single, Workers], "each_server kill",                Target,     &[]),
     event("restarted-engine",   ALL,                "restart_engine TERM",             Target,     &[Slow]),
     event("killed-engine",      &[Single, Workers], "restart_engine KILL",             Target,     &[Slow]),
@@ -143,6 +146,8 @@ impl TableEvent {
     pub fn reason_to_wait(&self, kind: &ServiceKind) -> Option<&'static str> {
         let ends_tasks = self.scope == Target || matches!(self.name, "blackout" | "lost-quorum");
         match self.name {
+            "silent-servers" => matches!(kind.name, "port" | "named" | "route" | "pinned")
+                .then_some("a user has stopped its program"),
             _ if kind.name == "no-restart" && ends_tasks => Some("its policy forbids a restart"),
             "foreign-writers" if kind.has(KindTrait::Rows) && kind.name != "shared" => {
                 Some("another container writes to its data")

@@ -51,6 +51,27 @@ pause_containers() {
   each_server unpause
 }
 
+# The containers of four kinds keep their state `running`, but no longer respond.
+silence_servers() {
+  docker pause $(docker ps -q --filter name=table_port --filter name=table_named)
+  for id in $(docker ps -q --filter name=table_route --filter name=table_pinned); do
+    docker kill --signal STOP "$id"
+    docker exec "$id" sh -c 'kill -KILL -1'
+  done
+}
+
+# drop_between_workers [MATCH]: the target drops packets from the last node for more than a minute.
+drop_between_workers() {
+  on "$TARGET" nft "add table ip fault; add chain ip fault in { type filter hook input priority -10; }
+    add rule ip fault in ip saddr 10.77.0.$NODES ${1:-} drop"
+  sleep 60
+  (swarm doctor || true) | grep -E "^ERROR: node n($TARGET|$NODES)"
+  sleep 15
+  on "$TARGET" nft delete table ip fault
+}
+
+drop_large_packets() { drop_between_workers 'meta l4proto tcp meta length > 1300'; }
+
 restart_engine() {
   end_process "$TARGET" "$1" dockerd
   start_engine "$TARGET"

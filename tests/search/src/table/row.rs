@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
-use model::time::Clock;
+use model::time::{Clock, Monotonic};
 use serde_json::Value;
 use system::clock::SystemClock;
 
@@ -14,6 +14,7 @@ use super::cluster::{ClusterShape, ListedContainer, TableCluster};
 use super::events::TableEvent;
 use super::kinds::KindTrait::{Rollout, Several, Transient};
 use super::kinds::{KINDS, STACK, ServiceKind};
+use crate::check::doctor::REPORT_TIME;
 use crate::program::{items, text};
 
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
@@ -32,6 +33,9 @@ pub struct DeployedKinds {
     pub cluster: TableCluster,
     containers: Vec<ListedContainer>,
     has_job_run: bool,
+    is_deployed: bool,
+    /// The kind and the start of each outage that `doctor` has reported.
+    reported_outages: BTreeSet<(&'static str, Monotonic)>,
     failed: FailedKinds,
 }
 
@@ -39,7 +43,15 @@ impl DeployedKinds {
     pub fn start(shape: ClusterShape, log: &Path) -> anyhow::Result<Self> {
         let cluster = TableCluster::start(shape, log)?;
         let clients = TableClients::start(&cluster)?;
-        Ok(Self { clients, cluster, containers: Vec::new(), has_job_run: true, failed: FailedKinds::new() })
+        Ok(Self {
+            clients,
+            cluster,
+            containers: Vec::new(),
+            has_job_run: true,
+            is_deployed: false,
+            reported_outages: BTreeSet::new(),
+            failed: FailedKinds::new(),
+        })
     }
 
     /// Waits until all kinds of a new cluster are in the state in which an event finds them.
@@ -50,6 +62,7 @@ impl DeployedKinds {
         let broken =
             self.wait_for_all(2 * LOOK_PAUSE, |all, kind| all.fault(kind).or(all.misplacement(kind)));
         ensure!(broken.is_empty(), "the second deployment has failed: {broken:?}");
+        self.is_deployed = true;
         Ok(())
     }
 
@@ -100,9 +113,35 @@ impl DeployedKinds {
         Ok(())
     }
 
-    /// Lists the containers, and checks G3.
+    /// Checks that `doctor` names each service that has failed its client for a minute, or a node, or the managers (G12).
+    fn check_outages(&mut self) {
+        let now = SystemClock.monotonic();
+        for kind in KINDS {
+            let Some(since) = self.clients.of(kind.name).failing_since else { continue };
+            if self.reported_outages.contains(&(kind.name, since)) || now.since(since) < REPORT_TIME / 2 {
+                continue;
+            }
+            let Ok(problems) = self.cluster.problems() else { continue };
+            let names_cause = items(&problems).any(|problem| {
+                problem["Severity"] == "error"
+                    && matches!(text(&problem["Object"]["Kind"]), "node" | "cluster")
+            });
+            if names_cause || self.problem_of(kind).is_some() {
+                self.reported_outages.insert((kind.name, since));
+            } else if now.since(since) > REPORT_TIME {
+                self.failed
+                    .entry(kind.name)
+                    .or_insert("G12: it has failed for a minute without a problem".into());
+            }
+        }
+    }
+
+    /// Lists the containers, and checks G3 and G12.
     fn look(&mut self) {
         std::thread::sleep(LOOK_PAUSE);
+        if self.is_deployed {
+            self.check_outages();
+        }
         let before = std::mem::replace(&mut self.containers, self.cluster.containers());
         for own in &self.containers {
             let Some(kind) = own.kind else { continue };

@@ -15,6 +15,8 @@ pub struct CgroupHierarchies {
     cpuacct: Option<Hierarchy>,
     /// Hierarchy of the cgroup v1 controller that measures memory.
     memory: Option<Hierarchy>,
+    /// Hierarchy of the cgroup v1 controller that pauses processes.
+    freezer: Option<Hierarchy>,
     v2: Option<Hierarchy>,
 }
 
@@ -47,11 +49,23 @@ impl CgroupHierarchies {
             if has("memory") {
                 found.memory.get_or_insert_with(hierarchy);
             }
+            if has("freezer") {
+                found.freezer.get_or_insert_with(hierarchy);
+            }
             if mount.is_v2 {
                 found.v2.get_or_insert_with(hierarchy);
             }
         }
         found
+    }
+
+    /// Returns `true` if the processes of a task are paused. The arguments are those of `group_of`.
+    pub fn is_frozen(&self, groups: &str, name: &str) -> bool {
+        let v1 =
+            self.freezer.as_ref().and_then(|freezer| freezer.own_folder(path_of(groups, "freezer")?, name));
+        read(&v1, "freezer.state").is_some_and(|state| state.trim() == "FROZEN")
+            || read(&self.group_of(groups, name).v2, "cgroup.events")
+                .is_some_and(|events| field(&events, "frozen") == Some(1))
     }
 
     /// Returns the control group of a task. `groups` is the text of `/proc/<pid>/cgroup`, and `name` is part of the

@@ -3,7 +3,7 @@
 //!
 //! - `cgroup`: processor time and memory of a task with its own control group. `processes`: the same for the process
 //!   tree of a task without one. `machine`: values of the whole machine, and network interfaces.
-//! - `sample`: computes a sample from two measurements.
+//! - `sample`: computes a sample from two measurements. `symptoms`: finds running tasks that cannot work.
 //!
 //! All values come from files of the kernel and from counters in memory, so a measurement sends no requests to the
 //! Docker Engine. Connections are counted by the routing mesh (`traffic::stats`).
@@ -12,6 +12,7 @@ mod cgroup;
 mod machine;
 mod processes;
 mod sample;
+mod symptoms;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use model::limits::{LOAD_PERIOD, LOAD_REPORT_TASKS_MAX};
 use model::object::TaskId;
 use model::time::{Clock, Monotonic};
+use model::wire::evidence::NodeEvidence;
 use model::wire::load::LoadReport;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -30,7 +32,9 @@ use traffic::load::{MeshTraffic, TaskTraffic};
 use self::cgroup::CgroupHierarchies;
 use self::processes::ProcessSnapshot;
 use self::sample::{NetworkUsage, ResourceUsage, load_sample};
-use crate::agent::{AgentHandle, TaskProcess};
+use self::symptoms::SymptomFinder;
+use crate::agent::AgentHandle;
+use crate::agent::running_tasks::TaskProcess;
 use crate::mesh::Mesh;
 
 /// Measures the load at a fixed interval, and publishes each report in `reports`. Never returns.
@@ -58,7 +62,9 @@ pub async fn measure(
             (meter, report)
         });
         meter = match measuring.await {
-            Ok((meter, report)) => {
+            Ok((meter, mut report)) => {
+                report.evidence.routes = mesh.route_results().await;
+                report.evidence.broken_paths = mesh.broken_paths();
                 reports.send_replace(Some(LoadReport {
                     sent_at: clock.now(),
                     requests: requests.unwrap_or_default(),
@@ -77,6 +83,7 @@ pub async fn measure(
 /// Measures the load since the previous measurement. Blocks while it reads files of the kernel.
 struct LoadMeter {
     hierarchies: CgroupHierarchies,
+    symptoms: SymptomFinder,
     /// The network namespace of this daemon.
     own_network: Option<PathBuf>,
     before: Measurement,
@@ -97,6 +104,7 @@ impl Default for LoadMeter {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         Self {
             hierarchies: CgroupHierarchies::parse(&mounts),
+            symptoms: SymptomFinder::default(),
             own_network: machine::network_namespace("self"),
             before: Measurement::default(),
         }
@@ -111,6 +119,10 @@ impl LoadMeter {
         now: Monotonic,
     ) -> LoadReport {
         processes.truncate(LOAD_REPORT_TASKS_MAX);
+        let evidence = NodeEvidence {
+            symptoms: self.symptoms.find(&processes, &self.hierarchies),
+            ..NodeEvidence::default()
+        };
         let passed = now.since(self.before.at);
         let mut all = None; // only read if a task has no control group
         let mut of_all_tasks = TaskTraffic::default();
@@ -132,11 +144,11 @@ impl LoadMeter {
         let node = load_sample(self.before.node.as_ref(), &usage, &of_all_tasks, passed);
         let exclusions = traffic.exclusions.iter().copied().take(LOAD_REPORT_TASKS_MAX).collect();
         self.before = Measurement { at: now, node: Some(usage), tasks: usages, traffic };
-        LoadReport { node, tasks, exclusions, ..LoadReport::default() }
+        LoadReport { node, tasks, exclusions, evidence, ..LoadReport::default() }
     }
 
     fn usage(&self, process: &TaskProcess, all: &mut Option<ProcessSnapshot>) -> ResourceUsage {
-        let TaskProcess { task: _, pid, group_name, is_container } = process;
+        let TaskProcess { pid, group_name, is_container, .. } = process;
         let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
         let group = self.hierarchies.group_of(&groups, group_name);
         if *is_container && !group.exists() {
@@ -179,6 +191,7 @@ mod tests {
         let mut process = busy_process();
         let pid = process.id() as i32;
         let task = |id, is_container| TaskProcess {
+            ports: Default::default(),
             task: TaskId(id),
             pid,
             group_name: "no control group has this name".into(),

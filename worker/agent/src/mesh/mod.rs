@@ -5,7 +5,7 @@
 //! - `listeners`: the open listeners. `ports`: opens published ports. `survey`: finds the ports of tasks in advance.
 //! - `attach`: serves tasks of this node: opens their DNS servers and listeners. `redirect`: kernel rules that redirect
 //!   connections of tasks to these listeners.
-//! - `firewall`: checks whether a firewall blocks published ports or tasks.
+//! - `firewall`: checks whether a firewall blocks published ports or tasks. `paths`: probes other nodes.
 //! - `view`, `metrics`: present the statistics to users and to Prometheus.
 //!
 //! The mesh never queries a manager: it uses the last known services and endpoints, and gossip reports which nodes are
@@ -16,6 +16,7 @@ mod feed;
 mod firewall;
 mod listeners;
 mod metrics;
+mod paths;
 mod ports;
 mod problems;
 pub(crate) mod redirect;
@@ -35,6 +36,7 @@ use model::engine_api::mesh::MeshView;
 use model::identity::TrafficIdentity;
 use model::metrics::MetricsPage;
 use model::object::{NodeId, ServiceId, TaskId};
+use model::wire::evidence::{PathFault, RequestsByClient};
 use system::shutdown::BackgroundTasks;
 use tokio::process::Child;
 use tokio::sync::{broadcast, watch};
@@ -102,6 +104,7 @@ struct MeshState {
     locations: watch::Sender<BTreeMap<TaskId, TaskLocation>>,
     listeners: Listeners,
     problems: ProblemTracker,
+    broken_paths: watch::Sender<BTreeMap<NodeId, PathFault>>,
     wakes: broadcast::Sender<ServiceId>,
 }
 
@@ -134,6 +137,7 @@ impl Mesh {
             locations: watch::Sender::default(),
             listeners: Listeners::default(),
             problems: ProblemTracker::default(),
+            broken_paths: watch::Sender::default(),
             wakes: broadcast::Sender::new(WAKES_MAX),
         });
         inner.agent.shared.traffic().set(Some(Vec::new()));
@@ -148,6 +152,7 @@ impl Mesh {
             inner.tasks.spawn_until_stopped(firewall::follow(inner.clone(), node_address.ip(), bridge));
             inner.tasks.spawn_until_stopped(attach::serve_tasks(inner.clone(), local_tasks));
             inner.tasks.spawn_until_stopped(survey::follow(inner.clone()));
+            inner.tasks.spawn_until_stopped(paths::follow(inner.clone()));
             inner.tasks.spawn_until_stopped(supervisor::check(inner.clone()));
             supervisor::supervise(inner, process, adopted).await;
         });
@@ -221,6 +226,23 @@ impl Mesh {
             return None;
         }
         self.0.agent.shared.traffic().ask(TrafficRequest::Responses).await
+    }
+
+    /// Returns the results of the HTTP requests since the last call, by `HttpRoute::key`.
+    pub(crate) async fn route_results(&self) -> BTreeMap<u64, RequestsByClient> {
+        if self.0.agent.shared.http.borrow().routes.is_empty() {
+            return BTreeMap::new();
+        }
+        self.0.agent.shared.traffic().ask(TrafficRequest::RouteResults).await.unwrap_or_default()
+    }
+
+    pub(crate) fn broken_paths(&self) -> BTreeMap<NodeId, PathFault> {
+        self.0.broken_paths.borrow().clone()
+    }
+
+    /// Returns why this node cannot connect to `peer`, or `None` if it can.
+    pub async fn probe(&self, peer: Peer) -> Option<PathFault> {
+        paths::probe(&self.0, peer).await
     }
 
     /// Stops the daemon's part of the mesh. The traffic process, its listeners and the kernel rules remain, because the

@@ -20,6 +20,7 @@ mod pool;
 mod proxies;
 mod quota;
 mod request;
+mod results;
 mod routes;
 mod server;
 pub mod stats;
@@ -35,6 +36,7 @@ use transport::domain_tls::DomainTls;
 
 use self::pool::ConnectionPool;
 use self::quota::ClientQuota;
+use self::results::RouteResults;
 use self::routes::RouteIndex;
 pub(super) use self::server::serve;
 use self::stats::HttpStats;
@@ -43,6 +45,7 @@ pub(super) struct HttpServer {
     pub(super) routes: watch::Sender<Arc<RouteIndex>>,
     pub(super) pool: ConnectionPool,
     pub(super) stats: HttpStats,
+    pub(super) results: RouteResults,
     /// Permits one password check at a time, so that hashing uses at most one processor.
     hashing: Arc<Semaphore>,
     connections: ClientQuota,
@@ -61,6 +64,7 @@ impl HttpServer {
             routes,
             pool,
             stats,
+            results: RouteResults::default(),
             hashing: Arc::new(Semaphore::new(1)),
             connections,
             requests,

@@ -85,7 +85,9 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
     } else if let Some(rejection) = check(client, served, &head, origin, content.size_hint().lower()).await {
         (rejection, None)
     } else {
+        let result = inner.http.results.begin(route, origin.address, arrived);
         let forwarded = forward(client, route, (head, content), &target, origin).await;
+        result.end(forwarded.as_ref().map_or_else(|status| *status, |(response, _)| response.status()));
         forwarded
             .unwrap_or_else(|status| (page(status, "the service has not responded to this request"), None))
     };

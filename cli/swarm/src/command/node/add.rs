@@ -115,6 +115,7 @@ async fn join(machine: &CheckedServer, cluster: &ExistingCluster, token: &str) -
     };
     let client = machine.server.client();
     client.post("/swarm/join", &request).await?;
+    crate::command::join::warn_about_way_back(&client).await;
     super::resolve(&client, "self").await
 }
 

@@ -33,6 +33,7 @@ impl Planner {
             AppliedChange::Payload { .. }
             | AppliedChange::StackRevision { .. }
             | AppliedChange::ManagedCertificate { .. }
+            | AppliedChange::Doubt { .. }
             | AppliedChange::NotificationTarget { .. }
             | AppliedChange::TrialRecord { .. } => {}
             AppliedChange::Network { before, after } => {
@@ -67,6 +68,7 @@ impl Planner {
                 | ProposedChange::Payload(_)
                 | ProposedChange::Network(_)
                 | ProposedChange::ManagedCertificate(_)
+                | ProposedChange::Doubt(_)
                 | ProposedChange::NotificationTarget(_)
                 | ProposedChange::Maintenance(_)
                 | ProposedChange::TrialRecord(_)

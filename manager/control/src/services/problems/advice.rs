@@ -13,6 +13,7 @@ use super::faults::TaskFault;
 use super::updates;
 use crate::nodes::problems::{inspect_node, node_reference};
 use crate::placement::could_run;
+use crate::services::start::eligibility::may_run_global_task;
 
 /// Smallest memory limit that is recommended after a program has used all of its memory.
 const MEMORY_LIMIT_MIN: i64 = 64 << 20;
@@ -25,7 +26,7 @@ pub(crate) fn explain(service: &Service) -> ProblemCommand {
     command("Inspect", format!("swarm service explain {}", service.name()))
 }
 
-fn update(service: &Service, options: &str) -> ProblemCommand {
+pub(crate) fn update(service: &Service, options: &str) -> ProblemCommand {
     command("Fix", format!("swarm service update {options} {}", service.name()))
 }
 
@@ -68,6 +69,22 @@ pub(crate) fn next_command(
         None if fault == TaskFault::CrashLoop && task.is_some() => logs(service),
         None if fault == TaskFault::NotListening => logs(service),
         _ => explain(service),
+    }
+}
+
+/// Returns the next command for a service that lacks tasks without a known fault.
+pub(crate) fn start_missing_tasks(tables: &Tables, service: &Service) -> ProblemCommand {
+    let spec = service.spec();
+    if tables.tasks_of_service(service.id).any(|task| task.should_run()) || service.waiting.is_some() {
+        explain(service)
+    } else if tables.nodes.iter().any(|node| may_run_global_task(node, spec)) {
+        update(service, "--force")
+    } else if let Some(command) = restore_node(tables, service) {
+        command
+    } else if spec.task.placement.constraints.is_empty() {
+        explain(service)
+    } else {
+        other_constraints(service)
     }
 }
 
@@ -116,7 +133,7 @@ fn inspect_secrets(tables: &Tables, service: &Service) -> ProblemCommand {
     }
 }
 
-fn logs(service: &Service) -> ProblemCommand {
+pub(crate) fn logs(service: &Service) -> ProblemCommand {
     command("Logs", format!("swarm service logs --tail 20 {}", service.name()))
 }
 

@@ -8,7 +8,6 @@ pub(crate) mod causes;
 mod faults;
 mod jobs;
 pub(crate) mod lasting;
-pub(crate) mod listeners;
 pub(crate) mod ports;
 pub mod slots;
 mod updates;

@@ -1,8 +1,10 @@
 //! The verdict about one service: whether it works, since when, and if not, why and what helps.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::engine_api::problem::{ServiceState, ServiceVerdict};
+use model::object::doubt::{Claim, Doubt, DoubtReason};
 use model::object::lifecycle::UpdateConfig;
 use model::object::ports::PublishMode;
 use model::object::service::UpdateState;
@@ -13,6 +15,7 @@ use store::Tables;
 
 use super::causes::{CauseFinder, ServiceFindings};
 use super::slots::ServiceSlot;
+use crate::evidence;
 use crate::placement::could_run;
 use crate::services::spec::up_to_date::is_up_to_date;
 
@@ -23,6 +26,8 @@ const PORT_REPORT_TIME: Duration = Duration::from_secs(2);
 pub struct ServiceJudge<'a> {
     tables: &'a Tables,
     finder: CauseFinder<'a>,
+    /// `None` until the first call of `observed_verdict`.
+    doubts: Option<BTreeMap<Claim, &'a Doubt>>,
     now: Timestamp,
     has_leader: bool,
 }
@@ -30,7 +35,37 @@ pub struct ServiceJudge<'a> {
 impl<'a> ServiceJudge<'a> {
     /// Without a leader, `tables` can be outdated, so the state of every service is unknown.
     pub fn new(tables: &'a Tables, now: Timestamp, has_leader: bool) -> Self {
-        Self { tables, finder: CauseFinder::new(tables, now), now, has_leader }
+        Self { tables, finder: CauseFinder::new(tables, now), doubts: None, now, has_leader }
+    }
+
+    /// Like `verdict`, with the doubts of the leader. Decisions do not use this verdict, because any visitor of a route can cause
+    /// a doubt.
+    pub fn observed_verdict(&mut self, service: &Service) -> ServiceVerdict {
+        let mut verdict = self.verdict(service);
+        if !matches!(verdict.state, ServiceState::Works | ServiceState::Starting | ServiceState::Finished) {
+            return verdict;
+        }
+        let tables = self.tables;
+        let doubts = self
+            .doubts
+            .get_or_insert_with(|| tables.doubts.iter().map(|doubt| (doubt.claim, &**doubt)).collect());
+        let doubt =
+            doubts.get(&Claim::TasksWork(service.id)).or(doubts.get(&Claim::ClientsSucceed(service.id)));
+        if let Some(doubt) = doubt
+            && let Some(problem) = evidence::problems::describe(tables, doubt)
+        {
+            let is_partial = match doubt.reason {
+                DoubtReason::Symptom { others_work, .. } => others_work,
+                DoubtReason::MissingTasks => {
+                    tables.tasks_of_service(service.id).any(|task| task.is_serving())
+                }
+                _ => false,
+            };
+            verdict.state = if is_partial { ServiceState::Degraded } else { ServiceState::Failing };
+            verdict.since.clone_from(&problem.since);
+            verdict.causes.push(problem);
+        }
+        verdict
     }
 
     pub fn verdict(&mut self, service: &Service) -> ServiceVerdict {

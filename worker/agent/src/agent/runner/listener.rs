@@ -60,7 +60,9 @@ impl TaskRunner {
                 let wanted = ports.len();
                 let check = tokio::task::spawn_blocking(move || {
                     let processes = container_processes(&id, Some(pid));
-                    processes.first().map(|process| socket_table::count_listeners((*process).into(), &ports))
+                    processes
+                        .first()
+                        .map(|process| socket_table::open_ports((*process).into(), &ports, false).len())
                 });
                 let count = check.await.unwrap_or_default();
                 was_visible |= count.is_some();

@@ -1,0 +1,67 @@
+//! Something that a user has requested, and that the leader's observations have not confirmed for some time.
+//!
+//! Only the leader has the observations. It stores its doubts, so that every manager reports the same problems.
+
+use serde::{Deserialize, Serialize};
+
+use super::{DoubtId, NodeId, ObjectMeta, ServiceId, TaskId, VolumeCopyId};
+use crate::time::Timestamp;
+use crate::wire::evidence::{PathFault, TaskSymptom};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Doubt {
+    pub id: DoubtId,
+    pub meta: ObjectMeta,
+    pub claim: Claim,
+    pub reason: DoubtReason,
+    pub since: Timestamp,
+}
+
+/// What should be true. The store contains at most one doubt about each claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Claim {
+    TasksWork(ServiceId),
+    ClientsSucceed(ServiceId),
+    NodeResponds(NodeId),
+    BackupExists(VolumeCopyId),
+    StandbyIsRecent(VolumeCopyId),
+}
+
+/// Contains no values that change often, because each change is a write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DoubtReason {
+    MissingTasks,
+    /// The task is an example if several tasks have a symptom.
+    Symptom {
+        task: TaskId,
+        symptom: TaskSymptom,
+        others_work: bool,
+    },
+    /// The route is a domain with a path.
+    FailedRequests {
+        route: String,
+    },
+    RefusedConnections,
+    NoReports,
+    /// `from` is an example if several nodes report a fault.
+    BrokenPath {
+        from: NodeId,
+        fault: PathFault,
+    },
+    MissingBackup {
+        target: String,
+    },
+    UnreadableTarget {
+        target: String,
+    },
+    OldStandby,
+}
+
+/// A problem that a user has marked with `swarm doctor --known`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownProblem {
+    pub kind: String,
+    pub object_id: String,
+    /// A problem that begins after this time is a new problem.
+    pub marked_at: Timestamp,
+}

@@ -1,0 +1,97 @@
+//! Compares what users have requested with recent observations (G12). Whatever is not confirmed becomes a problem, even if no
+//! rule of another topic knows a cause. This folder is pure.
+//!
+//! - `reports`: the observations of the nodes. `requests`: whether the requests of a route fail.
+//! - `tasks`: whether a service has its working tasks. `data`: whether backups and standby copies exist.
+//! - `topic`: stores the doubts that last. `problems`: describes them.
+
+mod data;
+pub(crate) mod problems;
+mod reports;
+mod requests;
+mod tasks;
+#[cfg(test)]
+mod tests;
+pub(crate) mod topic;
+
+use std::collections::BTreeMap;
+
+use model::object::doubt::{Claim, DoubtReason};
+use model::object::{NodeAvailability, NodeState};
+use model::time::{Monotonic, Timestamp};
+use store::Tables;
+
+pub use self::data::TargetListing;
+pub(crate) use self::reports::NodeReports;
+use crate::domains;
+
+pub type UnconfirmedClaims = BTreeMap<Claim, DoubtReason>;
+
+/// Everything that the leader has observed at one moment. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Observations {
+    reports: NodeReports,
+    /// The last list of each backup target, by the name of the target.
+    listings: BTreeMap<String, std::sync::Arc<TargetListing>>,
+    now: Monotonic,
+    wall: Timestamp,
+}
+
+/// Returns the claims that the observations do not confirm. Reads all tasks.
+pub fn compare(tables: &Tables, seen: &Observations) -> UnconfirmedClaims {
+    let mut claims = UnconfirmedClaims::new();
+    for service in tables.services.iter() {
+        claims
+            .extend(tasks::doubt(tables, service, seen).map(|reason| (Claim::TasksWork(service.id), reason)));
+    }
+    claims.extend(of_clients(tables, seen));
+    claims.extend(of_nodes(tables, seen));
+    for copy in tables.volume_copies.iter().filter(|copy| !copy.is_outdated) {
+        claims.extend(data::backup(tables, copy, seen).map(|reason| (Claim::BackupExists(copy.id), reason)));
+        if data::lacks_standby(tables, copy, seen.wall) {
+            claims.insert(Claim::StandbyIsRecent(copy.id), DoubtReason::OldStandby);
+        }
+    }
+    claims
+}
+
+fn of_clients(tables: &Tables, seen: &Observations) -> UnconfirmedClaims {
+    let refusing = seen.reports.refusing_services(seen.now).into_iter();
+    let mut claims: UnconfirmedClaims = refusing
+        .filter(|service| tasks::serving_since(tables, *service).is_some())
+        .map(|service| (Claim::ClientsSucceed(service), DoubtReason::RefusedConnections))
+        .collect();
+    if seen.reports.routes.is_empty() {
+        return claims;
+    }
+    for route in domains::table(tables).routes {
+        let Some(requests) = seen.reports.routes.get(&route.key()) else { continue };
+        // A service that a user has scaled to zero is meant to fail.
+        let is_stopped = tables.tasks_of_service(route.service).all(|task| !task.should_run());
+        // Errors from before the present tasks have started say nothing about these tasks.
+        let age_max = seen.wall.since(tasks::serving_since(tables, route.service).unwrap_or_default());
+        if !is_stopped && requests.is_failing(age_max, seen.now) {
+            let name = format!("{}{}", route.host, route.path.trim_end_matches('/'));
+            claims.insert(Claim::ClientsSucceed(route.service), DoubtReason::FailedRequests { route: name });
+        }
+    }
+    claims
+}
+
+/// Omits nodes that are down, which the topic `nodes` reports.
+fn of_nodes(tables: &Tables, seen: &Observations) -> UnconfirmedClaims {
+    let mut claims = UnconfirmedClaims::new();
+    let mut paths = Vec::new();
+    for node in tables.nodes.iter().filter(|node| node.status.state != NodeState::Down) {
+        if let Some(report) = seen.reports.recent(node.id, seen.now) {
+            paths.extend(report.broken_paths.iter().map(|(to, fault)| (*fault, node.id, *to)));
+        } else if node.spec.availability != NodeAvailability::Drain {
+            claims.insert(Claim::NodeResponds(node.id), DoubtReason::NoReports);
+        }
+    }
+    paths.sort();
+    for (fault, from, to) in paths.into_iter().rev().filter(|(.., to)| tables.is_ready(*to)) {
+        claims.entry(Claim::NodeResponds(to)).or_insert(DoubtReason::BrokenPath { from, fault });
+    }
+    claims
+}

@@ -1,0 +1,120 @@
+//! Decides whether a service has the requested number of working tasks.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use model::object::doubt::DoubtReason;
+use model::object::{NodeAvailability, Service, ServiceId, ServiceMode, Task, TaskState};
+use model::time::Timestamp;
+use model::wire::evidence::TaskSymptom;
+use store::Tables;
+
+use super::Observations;
+use crate::domains;
+use crate::services::problems::slots::ServiceSlot;
+use crate::services::start::eligibility::may_run_global_task;
+
+/// How long a deployment may take to start a task if no client suffers. The node may have to pull a large image.
+const START_TIME_MAX: Duration = Duration::from_secs(600);
+/// How long the only tasks of a service may run without being ready or listening.
+const WARM_UP_TIME_MAX: Duration = Duration::from_secs(20);
+
+pub(super) fn doubt(tables: &Tables, service: &Service, seen: &Observations) -> Option<DoubtReason> {
+    let wanted = wanted_tasks(tables, service);
+    if wanted == 0 {
+        return None;
+    }
+    let mut working = BTreeSet::new();
+    let mut symptoms = Vec::new();
+    for task in serving(tables, service.id) {
+        // If a node sends no reports, the doubt concerns the node, because its tasks usually keep working.
+        let report = task.node.and_then(|node| seen.reports.recent(node, seen.now));
+        match report.and_then(|report| report.symptoms.get(&task.id)) {
+            Some(symptom) => symptoms.push((task, *symptom)),
+            None => _ = working.insert(task.slot),
+        }
+    }
+    let others_work = !working.is_empty();
+    let describe = |&(task, symptom): &(&Task, TaskSymptom)| DoubtReason::Symptom {
+        task: task.id,
+        symptom,
+        others_work,
+    };
+    if let Some(broken) =
+        symptoms.iter().find(|(_, symptom)| !matches!(symptom, TaskSymptom::PortUnopened(_)))
+    {
+        return Some(describe(broken));
+    }
+    if working.len() >= wanted || working.len() + finished_slots(tables, service) >= wanted {
+        return None;
+    }
+
+    let unready = tables.tasks_of_service(service.id).filter(|task| task.should_run() && !task.is_serving());
+    let mut new_tasks = unready.map(|task| &**task).chain(symptoms.iter().map(|(task, _)| *task));
+    let warm_up = if others_work { START_TIME_MAX } else { WARM_UP_TIME_MAX };
+    let is_deploying = new_tasks.any(|task| is_starting(task, warm_up, seen.wall))
+        || service.waiting.is_some() && seen.wall.since(service.current.at) < START_TIME_MAX;
+    if is_deploying && (others_work || has_no_waiting_clients(tables, service)) {
+        return None;
+    }
+    Some(symptoms.first().map_or(DoubtReason::MissingTasks, describe))
+}
+
+/// Returns the number of tasks that must run all the time. A global service needs a task even if no node is suitable.
+pub(super) fn wanted_tasks(tables: &Tables, service: &Service) -> usize {
+    match service.spec().mode {
+        _ if service.removed || service.schedule.is_some() => 0,
+        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => 0,
+        ServiceMode::Replicated { replicas } => replicas as usize,
+        ServiceMode::Global => {
+            let active =
+                tables.nodes.iter().filter(|node| node.spec.availability == NodeAvailability::Active);
+            active.filter(|node| may_run_global_task(node, service.spec())).count().max(1)
+        }
+    }
+}
+
+/// Returns the tasks that receive traffic according to the store.
+pub(super) fn serving(tables: &Tables, service: ServiceId) -> impl Iterator<Item = &Task> {
+    let tasks = tables.tasks_of_service(service).map(|task| &**task);
+    tasks.filter(|task| {
+        task.should_run() && task.is_serving() && task.node.is_some_and(|node| !tables.is_lost(node))
+    })
+}
+
+pub(super) fn serving_since(tables: &Tables, service: ServiceId) -> Option<Timestamp> {
+    serving(tables, service).map(Task::state_since).min()
+}
+
+/// Counts the slots whose program has succeeded and is not restarted, such as a migration. A server must not end like this.
+fn finished_slots(tables: &Tables, service: &Service) -> usize {
+    if is_server(tables, service) {
+        return 0;
+    }
+    ServiceSlot::all(tables, service)
+        .iter()
+        .filter(|slot| slot.newest.status.state == TaskState::Complete)
+        .count()
+}
+
+fn is_server(tables: &Tables, service: &Service) -> bool {
+    !service.ports.is_empty() || domains::is_routed(tables, service)
+}
+
+/// Returns `true` for the first attempt to start a task, as long as no step has failed.
+fn is_starting(task: &Task, warm_up: Duration, now: Timestamp) -> bool {
+    let is_on_its_way = match task.status.state {
+        TaskState::Running => now.since(task.state_since()) < warm_up,
+        state => !state.is_final() && task.status.error.is_empty(),
+    };
+    is_on_its_way && task.restarts.is_none() && now.since(task.meta.created_at) < START_TIME_MAX
+}
+
+/// Returns `true` during the first deployment, and while a background worker finishes its work before it is replaced.
+fn has_no_waiting_clients(tables: &Tables, service: &Service) -> bool {
+    let earlier = || tables.tasks_of_service(service.id).filter(|task| !task.should_run());
+    let is_stopping = |task: &Task| {
+        task.status.state == TaskState::Running && task.node.is_some_and(|node| tables.is_ready(node))
+    };
+    earlier().next().is_none() || !is_server(tables, service) && earlier().any(|task| is_stopping(task))
+}

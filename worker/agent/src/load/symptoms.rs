@@ -1,0 +1,112 @@
+//! Looks at the process, the control group and the sockets of each running task, because its runtime can be wrong.
+//!
+//! Opens no connections: they would disturb some databases, and keep idle services awake.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use model::object::TaskId;
+use model::wire::evidence::TaskSymptom;
+use traffic::socket_table;
+
+use super::cgroup::CgroupHierarchies;
+use super::machine::network_namespace;
+use crate::agent::running_tasks::{ExpectedPorts, TaskProcess};
+use crate::machine::procfs::stat_fields;
+
+/// A task without a symptom is only examined in one of this number of load reports, because the kernel lists sockets slowly.
+const ROUNDS_PER_LOOK: u32 = 3;
+
+#[derive(Default)]
+pub(super) struct SymptomFinder(BTreeMap<TaskId, ExaminedTask>);
+
+#[derive(Default)]
+struct ExaminedTask {
+    rounds: u32,
+    symptom: Option<TaskSymptom>,
+    /// A daemon in a container never sees the processes of other containers.
+    was_visible: bool,
+    opened: BTreeSet<u16>,
+}
+
+impl SymptomFinder {
+    pub fn find(
+        &mut self,
+        processes: &[TaskProcess],
+        hierarchies: &CgroupHierarchies,
+    ) -> BTreeMap<TaskId, TaskSymptom> {
+        let mut before = std::mem::take(&mut self.0);
+        for process in processes {
+            let mut task = before.remove(&process.task).unwrap_or_default();
+            if task.symptom.is_some() || task.rounds.is_multiple_of(ROUNDS_PER_LOOK) {
+                task.symptom = task.examine(process, hierarchies);
+            }
+            task.rounds = task.rounds.wrapping_add(1);
+            self.0.insert(process.task, task);
+        }
+        self.0.iter().filter_map(|(id, task)| Some((*id, task.symptom?))).collect()
+    }
+}
+
+impl ExaminedTask {
+    fn examine(&mut self, process: &TaskProcess, hierarchies: &CgroupHierarchies) -> Option<TaskSymptom> {
+        let TaskProcess { pid, group_name, is_container, ports, .. } = process;
+        let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+        let stat = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+        if stat.is_empty() || *is_container && !groups.contains(group_name) {
+            return self.was_visible.then_some(TaskSymptom::NoProcess);
+        }
+        self.was_visible = true;
+        if hierarchies.is_frozen(&groups, group_name) {
+            return Some(TaskSymptom::Paused);
+        }
+        if stat_fields(&stat)?.first() == Some(&"T") {
+            return Some(TaskSymptom::NoProcess);
+        }
+
+        let all = BTreeSet::from_iter(ports.routed.iter().chain(&ports.published).copied());
+        let all = Vec::from_iter(all);
+        let is_on_host = !is_container || network_namespace(&pid.to_string()) == network_namespace("self");
+        let open = socket_table::open_ports((*pid).into(), &all, is_on_host);
+        self.opened.extend(&open);
+        // A process can listen on another number than its target port, so only a port that it has closed is a symptom.
+        port_symptom(ports, &self.opened, &open)
+            .filter(|symptom| *is_container || matches!(symptom, TaskSymptom::PortClosed(_)))
+    }
+}
+
+/// Many services publish ports that their program never opens. This is only a symptom if no port is open at all.
+fn port_symptom(ports: &ExpectedPorts, opened: &BTreeSet<u16>, open: &[u16]) -> Option<TaskSymptom> {
+    let closed = || ports.routed.iter().chain(&ports.published).copied().filter(|port| !open.contains(port));
+    let first = closed().next()?;
+    if let Some(port) = closed().find(|port| opened.contains(port)) {
+        Some(TaskSymptom::PortClosed(port))
+    } else if open.len() < ports.open_before {
+        Some(TaskSymptom::PortClosed(first))
+    } else {
+        (open.is_empty() || ports.routed.contains(&first)).then_some(TaskSymptom::PortUnopened(first))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routed_ports_and_ports_that_were_open_must_be_open() {
+        use TaskSymptom::*;
+        #[rustfmt::skip]
+        let cases = [ // routed, published, open before a restart of the daemon, open earlier, open now, expected symptom
+            (vec![],   vec![],        0, vec![],        vec![],    None),
+            (vec![],   vec![80, 443], 1, vec![80],      vec![80],  None),
+            (vec![],   vec![80, 443], 0, vec![],        vec![],    Some(PortUnopened(80))),
+            (vec![81], vec![80],      1, vec![80],      vec![80],  Some(PortUnopened(81))),
+            (vec![],   vec![80, 443], 0, vec![80, 443], vec![80],  Some(PortClosed(443))),
+            (vec![],   vec![80, 443], 2, vec![443],     vec![443], Some(PortClosed(80))),
+        ];
+        for (routed, published, open_before, opened, open, expected) in cases {
+            let ports = ExpectedPorts { routed, published, open_before };
+            assert_eq!(port_symptom(&ports, &opened.into_iter().collect(), &open), expected, "{ports:?}");
+        }
+    }
+}
