@@ -6,7 +6,7 @@
 //!
 //! - `routes`: the routes and certificates of this node. `server`: one connection of a client.
 //! - `request`: one request. `head`: the rules for hosts, paths and headers. `password`, `apr1`: basic
-//!   authentication.
+//!   authentication. `request_id`: the IDs of a request.
 //! - `task`: sends a request to a task, and repeats it if this is safe. `pool`: open connections to tasks.
 //! - `body`: limits of bodies. `quota`: limits of clients. `proxies`: trusted load balancers. `stats`: counts responses.
 //!
@@ -21,6 +21,7 @@ mod proxies;
 mod quota;
 mod request;
 mod results;
+mod request_id;
 mod routes;
 mod server;
 pub mod stats;

@@ -18,6 +18,7 @@ use super::body::{self, HttpBody};
 use super::head::{self, RequestOrigin, RequestTarget};
 use super::password::PASSWORD_WAIT;
 use super::proxies::is_trusted;
+use super::request_id::RequestIds;
 use super::routes::ServedRoute;
 use super::server::{HEAD_BYTES_MAX, HttpClientConnection, find_challenge};
 use super::task::{self, TaskRequest};
@@ -35,7 +36,7 @@ type VersionedResponse = (Response<HttpBody>, Option<u64>);
 pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incoming>) -> Response<HttpBody> {
     let inner = &client.inner;
     let arrived = Instant::now();
-    let (head, content) = request.into_parts();
+    let (mut head, content) = request.into_parts();
     // hyper only limits the size of its buffer, and can read beyond the limit.
     if head::size(&head) > HEAD_BYTES_MAX {
         return page(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the headers are too large");
@@ -75,6 +76,7 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
         };
     };
     let route = &served.route;
+    let ids = RequestIds::assign(&mut head.headers);
     let method = head.method.clone();
     let uri = head.uri.clone();
     let permit = inner.http.service_requests.try_acquire(&route.service);
@@ -91,6 +93,7 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
         forwarded
             .unwrap_or_else(|status| (page(status, "the service has not responded to this request"), None))
     };
+    ids.set_header(response.headers_mut());
     route.response_headers.iter().for_each(|(name, value)| head::set(response.headers_mut(), name, value));
     let status = response.status().as_u16();
     let time = arrived.elapsed();
@@ -100,7 +103,8 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
         let path: String = uri.path().chars().take(LOGGED_PATH_CHARS_MAX).collect();
         let host = target.domain.as_str();
         let time_ms = time.as_millis() as u64;
-        info!(service.id = %route.service, client = %origin.address, %method, host, path, status, time_ms, "HTTP request");
+        info!(service.id = %route.service, client = %origin.address, %method, host, path, status, time_ms,
+            request_id = ids.request(), traceparent = ids.traceparent(), "HTTP request");
     }
     response.map(|content| body::holding(content, permit))
 }
