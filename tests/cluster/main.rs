@@ -32,6 +32,7 @@ mod jobs;
 mod lab;
 mod live;
 mod locked;
+mod logs;
 mod membership;
 mod mesh;
 mod mesh_view;

@@ -26,6 +26,7 @@ pub(crate) fn request(query: &Query) -> Result<LogRequest, ApiError> {
         since: parse_time("since", query.get("since"))?,
         until: parse_log_end(query.get("until"))?,
         tail: parse_tail(query)?,
+        removed_of: None,
     };
     if !request.stdout && !request.stderr {
         return Err(ApiError::invalid("must specify at least one of 'stdout' or 'stderr'"));
@@ -69,6 +70,8 @@ impl LogLineFormat {
 pub(crate) struct LogOrigin {
     pub node: NodeId,
     pub service: ServiceId,
+    /// Only set for a removed task, which the client cannot inspect.
+    pub slot: Option<u64>,
 }
 
 /// Appends a log line to the bytes that are sent to the client.
@@ -82,8 +85,9 @@ pub(crate) fn write_line(into: &mut Vec<u8>, style: LogLineFormat, origin: LogOr
         let node = origin.node;
         let service = origin.service;
         let task = line.task;
+        let slot = origin.slot.map(|slot| format!(",com.docker.swarm.task.slot={slot}")).unwrap_or_default();
         let attributes = format!(
-            "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service},com.docker.swarm.task.id={task} "
+            "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service},com.docker.swarm.task.id={task}{slot} "
         );
         text.extend_from_slice(attributes.as_bytes());
     }
@@ -157,7 +161,7 @@ mod tests {
             data: b"hello\n".to_vec(),
         };
         let mut into = Vec::new();
-        write_line(&mut into, style, LogOrigin { node: NodeId(2), service: ServiceId(3) }, &line);
+        write_line(&mut into, style, LogOrigin { node: NodeId(2), service: ServiceId(3), slot: None }, &line);
         into
     }
 

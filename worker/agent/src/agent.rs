@@ -49,6 +49,7 @@ use crate::machine::port_owner::PortOwners;
 use crate::relays::TrafficRelays;
 use crate::runtime::docker::EngineHealth;
 use crate::runtime::{ClusterAddress, TaskRuntime};
+use crate::saved_logs::SavedLogs;
 use crate::setup::{LocalNode, cluster_addresses};
 use crate::task::assigned::AssignmentError;
 use crate::task::disk::TaskJournal;
@@ -112,6 +113,7 @@ pub struct AgentState {
     traffic: TrafficRelays,
     port_owners: PortOwners,
     pub(crate) log_streams: Semaphore,
+    saved_logs: Arc<SavedLogs>,
     /// Not set until the node can open streams to managers.
     pub(crate) leases: OnceLock<Arc<Leases>>,
 }
@@ -135,6 +137,7 @@ impl Agent {
             slots: runtimes.keys().map(|kind| (*kind, Arc::default())).collect(),
             runtimes,
             random: Mutex::new(random),
+            saved_logs: SavedLogs::open(folder.join("logs"), &local_key, clock.clone()),
             clock,
             tasks: tasks.child(),
             table: Mutex::default(),
@@ -163,6 +166,7 @@ impl Agent {
             }
         }
         shared.tasks.spawn(journal::write(shared.clone(), disk));
+        shared.tasks.spawn_until_stopped(shared.saved_logs.clone().expire_periodically());
         for runtime in shared.runtimes.values() {
             shared.tasks.spawn_until_stopped(strays::remove(shared.clone(), runtime.clone()));
         }
@@ -335,6 +339,7 @@ impl AgentHandle {
     /// Stops and removes all tasks, because this node leaves its cluster. Takes at most `LEAVE_TASKS_WAIT` plus
     /// `LEAVE_REMOVE_WAIT`.
     pub async fn leave(&self) {
+        self.shared.saved_logs.close();
         {
             let mut table = self.shared.table();
             table.is_leaving = true;

@@ -7,7 +7,8 @@
 //! - `session`: finds the leader, and registers the node there; `mesh`: the daemon's part of the routing mesh
 //! - `agent`: applies the assignments from the managers, carries out the steps of each task, and reports the task states
 //! - `task`: the state of the tasks, and the decision about their next step
-//! - `setup`: converts an assigned task into the input of a runtime; `ready`: readiness checks
+//! - `setup`: converts an assigned task into the input of a runtime; `ready`: readiness checks; `saved_logs`: the
+//!   logs of removed tasks
 //! - `volume`: copies volumes between nodes; `lease`: kills tasks that may no longer write to shared data; `payloads`:
 //!   secrets and configs, which are kept in memory only
 //! - `runtime`: runs tasks as containers or processes
@@ -30,6 +31,7 @@ pub mod project;
 pub mod ready;
 mod relays;
 pub mod runtime;
+mod saved_logs;
 pub mod session;
 pub mod setup;
 pub mod task;

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::object::TaskId;
+use crate::object::{ServiceId, TaskId};
 use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 /// Selects the tasks and the log lines that a manager requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +24,9 @@ pub struct LogRequest {
     pub until: Option<Timestamp>,
     /// Number of lines to send from the end of each task's log. `None` selects all lines.
     pub tail: Option<u64>,
+    /// Requests the saved logs of this service's removed tasks instead of `tasks`. For `tail`, they count as one log.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub removed_of: Option<ServiceId>,
 }
 
 impl LogRequest {
@@ -47,6 +51,11 @@ pub enum LogMessage {
     Ended {
         task: TaskId,
         error: Option<String>,
+    },
+    /// A line in response to `removed_of`, with the slot number of its task.
+    RemovedLine {
+        slot: u64,
+        line: LogLine,
     },
 }
 

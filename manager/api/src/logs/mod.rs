@@ -5,7 +5,8 @@
 //! includes tasks that are created or assigned to a node later, such as replacements.
 //!
 //! Extension to Docker's API: with `latest=1`, the logs of a service omit tasks that were replaced. With `run=N`,
-//! they only contain the tasks of this run of a job.
+//! they only contain the tasks of this run of a job. Otherwise, `removed=1` adds the logs that nodes have saved of
+//! removed tasks. This is not the default, because Docker's client fails on a task that it cannot inspect.
 
 mod sources;
 
@@ -13,7 +14,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::object::{NodeId, ServiceId, Task, TaskId, TaskState, Version};
+use model::object::{NodeId, NodeState, ServiceId, Task, TaskId, TaskState, Version};
 use model::wire::logs::LogRequest;
 use store::{AppliedChange, Tables};
 use system::shutdown::BackgroundTasks;
@@ -87,6 +88,7 @@ fn start_response(
         subject,
         style,
         only_latest: call.query().flag("latest"),
+        with_removed: call.query().flag("removed") && subject.task.is_none() && subject.run.is_none(),
         version: view.tables.version,
         sources: MergedLogs::new(request.follow),
         request,
@@ -95,7 +97,7 @@ fn start_response(
         control: view.control.clone(),
         tasks: context.tasks.clone(),
     };
-    let tables = view.tables.clone();
+    let tables = Arc::new(view.tables.clone());
     context.tasks.spawn_until_stopped(async move {
         tokio::select! {
             () = pieces.closed() => {}
@@ -110,6 +112,7 @@ struct LogResponse {
     style: LogLineFormat,
     /// `true` if the logs of tasks that were replaced before the request are omitted.
     only_latest: bool,
+    with_removed: bool,
     request: LogRequest,
     sources: MergedLogs,
     /// Tasks whose logs have already been requested from their nodes.
@@ -123,7 +126,7 @@ struct LogResponse {
 }
 
 impl LogResponse {
-    async fn run(mut self, tables: &Tables, pieces: &mpsc::Sender<BodyChunk>) {
+    async fn run(mut self, tables: &Arc<Tables>, pieces: &mpsc::Sender<BodyChunk>) {
         let subject = self.subject;
         let mut tasks: Vec<Arc<Task>> =
             tables.tasks_of_service(subject.service).filter(|task| subject.includes(task)).cloned().collect();
@@ -132,6 +135,19 @@ impl LogResponse {
             // Mark the replaced tasks as requested, so that a later change of such a task does not add
             // its log to the stream.
             self.requested_tasks.extend(earlier.iter().map(|task| task.id));
+        } else if self.with_removed {
+            // The store does not record which nodes have run the service.
+            let request =
+                LogRequest { removed_of: Some(subject.service), follow: false, ..self.request.clone() };
+            for node in tables.nodes.iter().filter(|node| node.status.state == NodeState::Ready) {
+                self.sources.add_removed(
+                    node.id,
+                    request.clone(),
+                    tables.clone(),
+                    self.control.clone(),
+                    &self.tasks,
+                );
+            }
         }
         if !self.request.follow {
             for task in tasks.iter().filter(|task| task.node.is_none() && task.should_run()) {
@@ -155,8 +171,8 @@ impl LogResponse {
             tokio::select! {
                 biased;
                 next = self.sources.next() => match next {
-                    NextLogLine::Line(node, line) => {
-                        let origin = LogOrigin { node, service: subject.service };
+                    NextLogLine::Line(node, line, slot) => {
+                        let origin = LogOrigin { node, service: subject.service, slot };
                         write_line(&mut piece, self.style, origin, &line);
                     }
                     NextLogLine::Ended if follows => match control.store().feed().wait_for_changes_after(version).await {

@@ -15,6 +15,7 @@ use model::error_chain::Report;
 use model::limits::{LOG_LINES_WAITING_MAX, LOG_MESSAGE_BYTES_MAX};
 use model::object::{NodeId, TaskId};
 use model::wire::logs::{LogLine, LogMessage, LogRequest};
+use store::Tables;
 use system::frame::read_message;
 use system::shutdown::BackgroundTasks;
 use tokio::sync::mpsc;
@@ -30,6 +31,8 @@ const LOG_OPEN_WAIT: Duration = Duration::from_secs(5);
 /// How long `docker service logs` without `--follow` waits for a node that sends nothing. After that, it only shows the
 /// logs of the other nodes.
 const LOG_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How long a node can take for each line of removed tasks. Short, because it also applies to unrelated nodes.
+const REMOVED_LINE_WAIT: Duration = Duration::from_secs(3);
 /// Pause before a followed log stream is reopened after it broke.
 const LOG_RETRY: Duration = Duration::from_secs(1);
 
@@ -39,6 +42,10 @@ const LOG_FRAME_BYTES_MAX: usize = LOG_MESSAGE_BYTES_MAX + (1 << 10);
 /// Message that the reader of one node's log stream sends to `MergedLogs`.
 enum NodeLogItem {
     Line(LogLine),
+    RemovedLine {
+        slot: u64,
+        line: LogLine,
+    },
     /// Some of the requested lines are missing, for this reason.
     Missing(String),
 }
@@ -47,6 +54,8 @@ struct NodeLog {
     node: NodeId,
     items: mpsc::Receiver<NodeLogItem>,
     next_line: Option<LogLine>,
+    /// Slot number for `next_line`, if its task was removed.
+    slot: Option<u64>,
     /// `true` if the node has sent nothing for so long that lines of other nodes are no longer held back for it.
     late: bool,
     ended: bool,
@@ -54,7 +63,8 @@ struct NodeLog {
 
 /// Next item of the merged log streams.
 pub(crate) enum NextLogLine {
-    Line(NodeId, LogLine),
+    /// A line, with the slot number if its task was removed.
+    Line(NodeId, LogLine, Option<u64>),
     /// All log streams that were added so far have ended.
     Ended,
 }
@@ -88,7 +98,26 @@ impl MergedLogs {
                 () = read_node_log(node, request, &*control, &sender) => {}
             }
         });
-        self.sources.push(NodeLog { node, items, next_line: None, late: false, ended: false });
+        self.sources.push(NodeLog { node, items, next_line: None, slot: None, late: false, ended: false });
+    }
+
+    /// Requests the logs of the tasks that a node has removed, and that are not in `tables`.
+    pub fn add_removed(
+        &mut self,
+        node: NodeId,
+        request: LogRequest,
+        tables: Arc<Tables>,
+        control: Arc<dyn ClusterControl>,
+        tasks: &BackgroundTasks,
+    ) {
+        let (sender, items) = mpsc::channel(LOG_LINES_WAITING_MAX);
+        tasks.spawn_until_stopped(async move {
+            tokio::select! {
+                () = sender.closed() => {}
+                () = read_removed(node, request, &tables, &*control, &sender) => {}
+            }
+        });
+        self.sources.push(NodeLog { node, items, next_line: None, slot: None, late: false, ended: false });
     }
 
     /// Returns `true` if `next` would return a line immediately.
@@ -109,7 +138,7 @@ impl MergedLogs {
                 let source = &mut self.sources[index];
                 let line = source.next_line.take().expect("the earliest node has a line");
                 self.wait_timer = None;
-                return NextLogLine::Line(source.node, line);
+                return NextLogLine::Line(source.node, line, source.slot);
             }
             self.sources.retain(|source| !source.ended);
             if self.sources.is_empty() {
@@ -190,6 +219,10 @@ impl NodeLog {
         self.late = false;
         match item {
             NodeLogItem::Line(line) => self.next_line = Some(line),
+            NodeLogItem::RemovedLine { slot, line } => {
+                self.next_line = Some(line);
+                self.slot = Some(slot);
+            }
             NodeLogItem::Missing(reason) => missing.push(reason),
         }
     }
@@ -225,6 +258,35 @@ async fn read_node_log(
             return;
         }
         tokio::time::sleep(LOG_RETRY).await;
+    }
+}
+
+/// Reads the saved logs of one node. A failure before the first line is not reported, because most nodes have none.
+async fn read_removed(
+    node: NodeId,
+    request: LogRequest,
+    tables: &Tables,
+    control: &dyn ClusterControl,
+    items: &mpsc::Sender<NodeLogItem>,
+) {
+    let opening = tokio::time::timeout(REMOVED_LINE_WAIT, control.open_logs(node, request));
+    let Ok(Ok(mut stream)) = opening.await else { return };
+    let mut has_lines = false;
+    loop {
+        let reading = read_message::<LogMessage>(&mut stream.recv, LOG_FRAME_BYTES_MAX);
+        match tokio::time::timeout(REMOVED_LINE_WAIT, reading).await {
+            // The lines of a stored task are requested by its ID, and only from its own node.
+            Ok(Ok(Some(LogMessage::RemovedLine { line, .. }))) if tables.tasks.get(line.task).is_some() => {}
+            Ok(Ok(Some(LogMessage::RemovedLine { slot, line }))) => {
+                has_lines = true;
+                let _ = items.send(NodeLogItem::RemovedLine { slot, line }).await; // the caller notices a closed channel
+            }
+            Ok(Ok(None)) => return,
+            _ => break,
+        }
+    }
+    if has_lines {
+        let _ = items.send(NodeLogItem::Missing(format!("node {node} disconnected unexpectedly"))).await;
     }
 }
 
@@ -271,9 +333,9 @@ async fn read_log_stream(
     loop {
         match read_message::<LogMessage>(&mut stream.recv, LOG_FRAME_BYTES_MAX).await {
             Ok(Some(LogMessage::Line(line))) => {
-                if let Some(received) = request.tasks.get_mut(&line.task) {
-                    *received = Some(line.at);
-                }
+                // A node cannot send lines in the name of other tasks.
+                let Some(received) = request.tasks.get_mut(&line.task) else { continue };
+                *received = Some(line.at);
                 if items.send(NodeLogItem::Line(line)).await.is_err() {
                     return Ok(());
                 }
@@ -288,6 +350,7 @@ async fn read_log_stream(
                     return Ok(());
                 }
             }
+            Ok(Some(LogMessage::RemovedLine { .. })) => bail!("node {node} sent an unexpected message"),
             Ok(None) if request.tasks.is_empty() => return Ok(()),
             // The stream ended before the node reported the end of each task's log.
             Ok(None) => bail!("node {node} disconnected unexpectedly"),

@@ -13,7 +13,7 @@ impl ProcessTaskServer {
         let query = &call.target.query;
         let lines = self.tasks.logs(task.id, request(query)?);
         let style = LogLineFormat::of(query, task.spec.container.tty);
-        let origin = LogOrigin { node: task.node, service: task.service };
+        let origin = LogOrigin { node: task.node, service: task.service, slot: None };
         let (pieces, response) = response::streaming(style.content_type());
         let connection = call.connection.clone();
         self.background.spawn_until_stopped(async move {

@@ -290,3 +290,29 @@ async fn invalid_log_requests_are_rejected() {
         assert_eq!(api.get(target).await.error(), (status, sentence.into()), "{target}");
     }
 }
+
+#[tokio::test]
+async fn removed_tasks_come_from_all_nodes_and_cannot_imitate_stored_tasks() {
+    let (api, cluster) = served().await;
+    cluster.add(3, NodeRole::Worker, "host-3", NodeState::Ready);
+    cluster.add(4, NodeRole::Worker, "host-4", NodeState::Down);
+    let removed = |task, text| match line(task, 1, text) {
+        LogMessage::Line(line) => LogMessage::RemovedLine { slot: 7, line },
+        other => other,
+    };
+    let nodes = async {
+        loop {
+            let mut call = next_log_call(&cluster).await;
+            if call.request.removed_of.is_none() {
+                send_messages(&mut call, &[line(8, 1, "forged"), ended(1, None), ended(2, None)]).await;
+            } else if call.node == NodeId(id_of(3)) {
+                send_messages(&mut call, &[removed(1, "forged"), removed(9, "old")]).await;
+            }
+        }
+    };
+    let text = tokio::select! {
+        answer = api.get("/services/web/logs?stdout=1&details=1&removed=1") => without_headers(&answer.bytes),
+        never = nodes => never,
+    };
+    assert!(text.lines().count() == 1 && text.ends_with(",com.docker.swarm.task.slot=7 old\n"), "{text}");
+}

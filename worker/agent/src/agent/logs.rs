@@ -1,9 +1,9 @@
 //! Log streams: sends the output of this node's tasks to the manager that requests it, ordered by time.
 //!
-//! At most one line per task is buffered, even if the reader is slow. With `follow`, the stream also waits for tasks
-//! that have not started yet.
+//! Apart from `tail` and saved logs, one line per task is buffered, even if the reader is slow. With `follow`, the
+//! stream also waits for tasks that have not started yet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ use crate::runtime::{LogOptions, RunError};
 const LOG_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// How long a node waits for the request on a new log stream.
 const LOG_REQUEST_WAIT: Duration = Duration::from_secs(5);
+/// Maximum number of lines of a task that are buffered for `tail` with `until`. The runtime applies a larger `tail`.
+const TAIL_LINES_MAX: u64 = 2_000;
 
 type TaskLogLines = BoxStream<'static, Result<LogLine, RunError>>;
 
@@ -74,6 +76,9 @@ async fn answer(
     request: LogRequest,
     send: &mut (impl AsyncWrite + Unpin),
 ) -> Result<(), MessageError> {
+    if request.removed_of.is_some() {
+        return send_removed(agent, &request, send).await;
+    }
     let mut waiting: FuturesUnordered<BoxFuture<'_, (TaskId, NextLogEvent)>> = FuturesUnordered::new();
     for &task in request.tasks.keys() {
         let request = &request;
@@ -101,12 +106,33 @@ async fn answer(
             None => match heads.pop_first() {
                 None => return Ok(()),
                 Some(((_, task), (line, lines))) => {
-                    write_line(send, line).await?;
+                    write_line(send, line, LogMessage::Line).await?;
                     waiting.push(Box::pin(async move { (task, next_event(lines).await) }));
                 }
             },
         }
     }
+}
+
+async fn send_removed(
+    agent: &AgentHandle,
+    request: &LogRequest,
+    send: &mut (impl AsyncWrite + Unpin),
+) -> Result<(), MessageError> {
+    let mut reader = agent.shared.saved_logs.of_service(request);
+    let mut last = VecDeque::new();
+    while let Some((slot, line)) = reader.next_line().await {
+        if let Some(tail) = request.tail {
+            last.push_back((slot, line));
+            last.drain(..last.len().saturating_sub(tail as usize));
+        } else {
+            write_line(send, line, |line| LogMessage::RemovedLine { slot, line }).await?;
+        }
+    }
+    for (slot, line) in last {
+        write_line(send, line, |line| LogMessage::RemovedLine { slot, line }).await?;
+    }
+    Ok(())
 }
 
 /// Returns the log of one task for the API of this node.
@@ -127,6 +153,10 @@ pub(crate) fn of_task(
 }
 
 async fn first_event(agent: &AgentHandle, task: TaskId, request: &LogRequest) -> NextLogEvent {
+    // The task can have been removed since the manager has read the store.
+    if let Some(lines) = agent.shared.saved_logs.of_task(task, request).await {
+        return next_event(stream::iter(lines).map(Ok).boxed()).await;
+    }
     let (Some(mut status), Some(runtime)) = (agent.watch(task), agent.runtime_of(task)) else {
         return NextLogEvent::Ended(Some(format!("task {task} is not on this node")));
     };
@@ -141,18 +171,31 @@ async fn first_event(agent: &AgentHandle, task: TaskId, request: &LogRequest) ->
         Err(_) => return NextLogEvent::Ended(Some(format!("task {task} was removed from this node"))),
     }
     let received = request.tasks.get(&task).copied().flatten();
+    let tail = request.tail.filter(|_| received.is_none());
+    // The engine applies `tail` before `until`, and would return nothing for an earlier time.
+    let own_tail = tail.filter(|tail| request.until.is_some() && !request.follow && *tail <= TAIL_LINES_MAX);
     let options = LogOptions {
         stdout: request.stdout,
         stderr: request.stderr,
         follow: request.follow,
         since: received.map(|last| last.plus(Duration::from_nanos(1))).or(request.since),
         until: request.until,
-        tail: request.tail.filter(|_| received.is_none()),
+        tail: tail.filter(|_| own_tail.is_none()),
     };
     match runtime.logs(task, options).await {
-        Ok(lines) => next_event(lines).await,
+        Ok(lines) => next_event(with_tail(lines, own_tail).await).await,
         Err(error) => NextLogEvent::Ended(Some(error.to_string())),
     }
+}
+
+async fn with_tail(mut lines: TaskLogLines, tail: Option<u64>) -> TaskLogLines {
+    let Some(tail) = tail else { return lines };
+    let mut last = VecDeque::new();
+    while let Some(line) = lines.next().await {
+        last.push_back(line);
+        last.drain(..last.len().saturating_sub(tail as usize));
+    }
+    stream::iter(last).boxed()
 }
 
 async fn next_event(mut lines: TaskLogLines) -> NextLogEvent {
@@ -164,14 +207,18 @@ async fn next_event(mut lines: TaskLogLines) -> NextLogEvent {
 }
 
 /// Sends a log line. Splits a long line into several messages.
-async fn write_line(send: &mut (impl AsyncWrite + Unpin), line: LogLine) -> Result<(), MessageError> {
+async fn write_line(
+    send: &mut (impl AsyncWrite + Unpin),
+    line: LogLine,
+    message: impl Fn(LogLine) -> LogMessage,
+) -> Result<(), MessageError> {
     let LogLine { task, at, stream, data } = line;
     if data.len() <= LOG_MESSAGE_BYTES_MAX {
-        return write_message(send, &LogMessage::Line(LogLine { task, at, stream, data })).await;
+        return write_message(send, &message(LogLine { task, at, stream, data })).await;
     }
     for part in data.chunks(LOG_MESSAGE_BYTES_MAX) {
         let part = LogLine { task, at, stream, data: part.to_vec() };
-        write_message(send, &LogMessage::Line(part)).await?;
+        write_message(send, &message(part)).await?;
     }
     Ok(())
 }

@@ -405,6 +405,10 @@ impl TaskRunner {
             // Without a valid setup, the stop signal and the grace period are unknown. The task is then removed without
             // a regular stop.
             (TaskStep::Remove, _) | (TaskStep::Stop, Err(_)) => {
+                if self.status.container.is_some() {
+                    let DesiredTask { assigned, spec, .. } = &self.desired;
+                    Box::pin(self.shared.saved_logs.save(&*runtime, assigned, &spec.task)).await;
+                }
                 let slots = self.slots.clone();
                 let remove = with_timeout(REMOVE_TIME_MAX, "remove", runtime.remove(self.task));
                 with_temporary_permit(&slots.stop, remove).await?;

@@ -26,6 +26,7 @@ pub struct LogStreamDecoder {
 
 const HEAD_BYTES: usize = 8;
 const TASK: &str = "com.docker.swarm.task.id";
+const SLOT: &str = "com.docker.swarm.task.slot";
 const NODE: &str = "com.docker.swarm.node.id";
 const SERVICE: &str = "com.docker.swarm.service.id";
 
@@ -108,6 +109,11 @@ impl ServiceLogLine {
         self.details.get(TASK).map(String::as_str)
     }
 
+    /// Returns the slot number if the task was removed.
+    pub fn slot(&self) -> Option<u64> {
+        self.details.get(SLOT)?.parse().ok()
+    }
+
     pub fn node(&self) -> Option<&str> {
         self.details.get(NODE).map(String::as_str)
     }
@@ -118,7 +124,7 @@ impl ServiceLogLine {
 
     /// Returns the details of the logging driver, for example `a=1,b=2`, without the IDs that the cluster has added.
     pub fn driver_details(&self) -> String {
-        let own = self.details.iter().filter(|(key, _)| ![TASK, NODE, SERVICE].contains(&key.as_str()));
+        let own = self.details.iter().filter(|(key, _)| ![TASK, SLOT, NODE, SERVICE].contains(&key.as_str()));
         own.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
     }
 }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use model::engine_api::service::Service;
 use model::engine_api::task::Task;
 use model::object::TaskState;
+use model::time::Clock;
 use serde_json::Value;
+use system::clock::SystemClock;
 use tokio::sync::mpsc;
 
 use super::frames::{LogOutput, LogStreamDecoder, ServiceLogLine};
@@ -147,11 +149,13 @@ impl<'a> ServiceLogReader<'a> {
     /// Reads the logs. With `--follow`, an interrupted stream is requested again from its last timestamp, and lines
     /// that were already received are skipped. If the target is a single task, reading stops when the task has ended.
     pub async fn run(mut self) -> anyhow::Result<()> {
+        let until = self.flags.until.as_ref().map(|until| moment::parse(until, SystemClock.now()));
+        let until = until.transpose().map_err(CommandFailure::usage)?;
         // `true` if the task had already ended when the current stream was requested. This stream then contains all
         // logs of the task, so it is the last one.
         let mut task_has_ended = false;
         loop {
-            match self.stream().await {
+            match self.stream(until.as_deref()).await {
                 Ok(()) if !self.flags.follow || task_has_ended => return Ok(()),
                 // The stream has ended because the task has ended, because the service or task was removed, or because
                 // the connection was lost. Requests the service or task to distinguish these cases: if the service or
@@ -179,7 +183,7 @@ impl<'a> ServiceLogReader<'a> {
         }
     }
 
-    async fn stream(&mut self) -> Result<(), StreamError> {
+    async fn stream(&mut self, until: Option<&str>) -> Result<(), StreamError> {
         let resumed = !self.last.last_timestamp.is_empty();
         let known = std::mem::take(&mut self.last.lines_at_last_timestamp);
         self.last.lines_at_last_timestamp.clone_from(&known);
@@ -196,13 +200,18 @@ impl<'a> ServiceLogReader<'a> {
         }
         path.extend(self.target.run.map(|run| format!("&run={run}")));
         // Users who want the last lines do not expect the last lines of every task that has ever run.
-        if !self.target.is_task && tail != "all" {
+        let only_latest = tail != "all" && until.is_none();
+        if !self.target.is_task && only_latest {
             path.push_str("&latest=1");
         }
         if !since.is_empty() {
             path.push_str(&format!("&since={since}"));
         }
         path.push_str(&format!("&stderr=1&stdout=1&tail={}&timestamps=1", escape(&tail)));
+        path.extend(until.map(|until| format!("&until={until}")));
+        if !self.target.is_task && !only_latest && self.target.run.is_none() {
+            path.push_str("&removed=1");
+        }
         let mut stream = self.client.stream(&path).await?;
         self.reconnection.note_response();
         let mut frames = LogStreamDecoder::default();
@@ -262,14 +271,15 @@ impl<'a> ServiceLogReader<'a> {
         let node =
             self.resolve("nodes", line.node().unwrap_or_default(), &["Description", "Hostname"]).await?;
         let service = self.resolve("services", line.service().unwrap_or_default(), &["Spec", "Name"]).await?;
-        let found: Option<Task> = match self.client.get(&format!("/tasks/{}", escape(task))).await {
-            Ok(task) => Some(task),
-            // The task was deleted from the history of the service. Its log lines are still printed, with the slot
-            // number 0.
-            Err(error) if error.exit() == ExitReason::NotFound => None,
-            Err(error) => return Err(error),
+        let slot = match line.slot() {
+            Some(slot) => slot,
+            None => match self.client.get::<Task>(&format!("/tasks/{}", escape(task))).await {
+                Ok(task) => task.slot,
+                // The task was deleted after its log was requested.
+                Err(error) if error.exit() == ExitReason::NotFound => 0,
+                Err(error) => return Err(error),
+            },
         };
-        let slot = found.as_ref().map_or(0, |task| task.slot);
         let id = match (self.flags.no_task_ids, self.flags.no_trunc) {
             (true, _) => String::new(),
             (false, true) => format!(".{task}"),

@@ -78,6 +78,10 @@ pub struct LogFlags {
     /// Show timestamps
     #[arg(short, long)]
     pub timestamps: bool,
+
+    /// Show logs before a timestamp or relative time. With this option, --tail includes tasks that were replaced
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
+    pub until: Option<String>,
 }
 
 impl LogFlags {
@@ -93,6 +97,7 @@ impl LogFlags {
             since: None,
             tail: tail.into(),
             timestamps: false,
+            until: None,
         }
     }
 }

@@ -14,13 +14,20 @@ fn line(task: u128, at: u64) -> LogLine {
 /// Adds the log stream of a node, and returns the sender with which the test writes its lines.
 fn source(sources: &mut MergedLogs, node: u128) -> mpsc::Sender<NodeLogItem> {
     let (sender, items) = mpsc::channel(1_000);
-    sources.sources.push(NodeLog { node: NodeId(node), items, next_line: None, late: false, ended: false });
+    sources.sources.push(NodeLog {
+        node: NodeId(node),
+        items,
+        next_line: None,
+        slot: None,
+        late: false,
+        ended: false,
+    });
     sender
 }
 
 async fn drain(sources: &mut MergedLogs) -> Vec<u64> {
     let mut times = Vec::new();
-    while let NextLogLine::Line(_, line) = sources.next().await {
+    while let NextLogLine::Line(_, line, _) = sources.next().await {
         times.push(line.at.0);
     }
     times
@@ -67,16 +74,16 @@ async fn silent_node_delays_followed_lines_for_a_limited_time() {
     let speaks = source(&mut sources, 2);
     speaks.send(NodeLogItem::Line(line(2, 5))).await.expect("queue has room");
     let before = tokio::time::Instant::now();
-    assert!(matches!(sources.next().await, NextLogLine::Line(_, line) if line.at.0 == 5));
+    assert!(matches!(sources.next().await, NextLogLine::Line(_, line, _) if line.at.0 == 5));
     assert!(before.elapsed() >= LOG_MERGE_WAIT);
     // Both nodes now have a line, and the older line comes first, although its node was silent before.
     speaks.send(NodeLogItem::Line(line(2, 9))).await.expect("queue has room");
     silent.send(NodeLogItem::Line(line(1, 7))).await.expect("queue has room");
-    assert!(matches!(sources.next().await, NextLogLine::Line(_, line) if line.at.0 == 7));
+    assert!(matches!(sources.next().await, NextLogLine::Line(_, line, _) if line.at.0 == 7));
     // Cancelled calls of `next` must not restart the wait for the silent node.
     for _ in 0..100 {
         let next = tokio::time::timeout(LOG_MERGE_WAIT / 10, sources.next()).await;
-        if let Ok(NextLogLine::Line(_, line)) = next {
+        if let Ok(NextLogLine::Line(_, line, _)) = next {
             assert_eq!(line.at.0, 9);
             return;
         }

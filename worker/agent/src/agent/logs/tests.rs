@@ -49,7 +49,7 @@ async fn read_all(stream: &mut DuplexStream) -> Vec<String> {
 
 fn shown(message: LogMessage) -> String {
     match message {
-        LogMessage::Line(line) => {
+        LogMessage::Line(line) | LogMessage::RemovedLine { line, .. } => {
             let text = String::from_utf8(line.data).unwrap();
             let stream = if line.stream == LogStream::Stderr { "!" } else { "" };
             let last = text.split_once(' ').map_or("", |(_, rest)| rest).trim_end().to_string();
