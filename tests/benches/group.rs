@@ -67,6 +67,7 @@ impl RaftGroup {
     pub async fn forward(&self) -> anyhow::Result<Forward> {
         let leader = self.leading().await?;
         Ok(Forward {
+            history: Default::default(),
             me: leader.node,
             address: leader.transport.local_addr(),
             raft: leader.raft.clone(),

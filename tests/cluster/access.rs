@@ -191,6 +191,8 @@ const ENDPOINTS: &[(&str, &str, &str, &str)] = &[
     ("GET",    "/swarm/x/load",                       "",   "viewer"),
     ("GET",    "/swarm/x/load/services/none",         "",   "viewer"),
     ("GET",    "/swarm/x/load/nodes/nobody",          "",   "viewer"),
+    ("GET",    "/swarm/x/history/services/none",      "",   "viewer"),
+    ("GET",    "/swarm/x/history/nodes/nobody",       "",   "viewer"),
     ("POST",   "/swarm/x/lab/cut",                    "",   "admin"),
     ("POST",   "/swarm/x/lab/heal",                   "",   "admin"),
     ("GET",    "/swarm/x/services/none/history",      "",   "viewer"),

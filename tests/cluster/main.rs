@@ -24,6 +24,7 @@ mod entry;
 mod etcd;
 mod guide;
 mod health;
+mod history;
 mod https;
 mod image_cleanup;
 mod images;

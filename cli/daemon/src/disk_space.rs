@@ -40,6 +40,12 @@ pub fn level(folders: impl Iterator<Item = PathBuf>) -> DiskLevel {
     folders.filter_map(|folder| measure(&folder)).map(level).max().unwrap_or(DiskLevel::Sufficient)
 }
 
+/// Returns the used space of the fullest disk in thousandths, or 0 if no disk can be measured.
+pub fn used_permille(folders: impl Iterator<Item = PathBuf>) -> u16 {
+    let free = |space: DiskSpace| space.free_bytes.checked_div(space.total_bytes / 1_000);
+    1_000 - folders.filter_map(|folder| free(measure(&folder)?)).fold(1_000, u64::min) as u16
+}
+
 pub fn measure(folder: &Path) -> Option<DiskSpace> {
     let stat = statvfs(folder).ok()?;
     let block = stat.fragment_size();

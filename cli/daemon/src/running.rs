@@ -285,7 +285,9 @@ impl RunningNode {
         let agent = running.agent.clone();
         let mesh = running.mesh.clone();
         let clock = running.setup.clock.clone();
-        tasks.spawn_until_stopped(agent::load::measure(agent, mesh, clock, load));
+        let storage = running.storage.clone();
+        let disk = move || disk_space::used_permille(storage.folders());
+        tasks.spawn_until_stopped(agent::load::measure(agent, mesh, clock, disk, load));
         Ok(running)
     }
 

@@ -9,11 +9,13 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use bytes::Bytes;
+use control::history::HistorySubject;
 use control::load::LoadQuery;
 use control::problems::{self, ProblemView};
 use futures_util::future::BoxFuture;
 use hyper::StatusCode;
 use model::engine_api::access::AuditAnswer;
+use model::engine_api::history::UsageHistory;
 use model::engine_api::mesh::MeshView;
 use model::engine_api::problem::Problem;
 use model::engine_api::system::{DebugInfo, GossipMember, LocalNodeState, RaftStatus};
@@ -288,6 +290,11 @@ pub trait ClusterControl: VolumeNodes + 'static {
     /// `AuditAnswer` contains the reason in `missing`.
     fn audit_of_other_managers(&self, _: AuditFilter) -> BoxFuture<'_, Vec<AuditAnswer>> {
         Box::pin(async { Vec::new() })
+    }
+
+    /// Returns the last seconds from this manager's copy of the history, without the name of the object.
+    fn history(&self, _: HistorySubject, _seconds: u64) -> UsageHistory {
+        UsageHistory::default()
     }
 
     /// Returns the load of nodes and services that the leader knows, as the JSON of the API. Fails with `NoLeader` if

@@ -152,6 +152,8 @@ routes! {
     GET    "swarm/x/load"                  Viewer   Rejected Request load::cluster;
     GET    "swarm/x/load/services/*"       Viewer   Rejected Request load::service;
     GET    "swarm/x/load/nodes/*"          Viewer   Rejected Request load::node;
+    GET    "swarm/x/history/services/*"    Viewer   Rejected Request load::service_history;
+    GET    "swarm/x/history/nodes/*"       Viewer   Rejected Request load::node_history;
     GET    "swarm/x/debug"                 Admin    Rejected Request status::debug;
     POST   "swarm/x/lab/cut"               Admin    Always   Request status::cut;
     POST   "swarm/x/lab/heal"              Admin    Always   Request status::heal;
@@ -400,6 +402,7 @@ mod tests {
                 GET secrets, GET secrets/s, GET configs, GET configs/c, GET networks, GET networks/n, \
                 GET swarm/x/events, GET swarm/x/raft, GET swarm/x/problems, GET swarm/x/gossip, GET swarm/x/mesh, GET swarm/x/metrics, \
                 GET swarm/x/overview, GET swarm/x/application, GET swarm/x/load, GET swarm/x/load/services/s, GET swarm/x/load/nodes/n, \
+                GET swarm/x/history/services/s, GET swarm/x/history/nodes/n, \
                 GET swarm/x/services/s/history, GET swarm/x/services/s/explain, GET swarm/x/jobs, GET swarm/x/jobs/j, \
                 GET swarm/x/secrets/s/history, GET swarm/x/configs/c/history, GET swarm/x/stacks/s/history, \
                 GET swarm/x/entry, GET swarm/x/reboot, GET swarm/x/managers, GET swarm/x/shares, \

@@ -7,6 +7,7 @@
 //! - `placement`: which node runs a task. `images`: which images the nodes must keep.
 //! - `boundary`: what the services of a stack may use, and what its operators may see.
 //! - `load`: the load that nodes report to the leader. `problems`: collects the problems of all topics.
+//! - `history`: the load, releases and problems of the last week.
 //!
 //! Not here: waiting and writing (`leader` of the crate `server`), and the I/O that decisions request (the crate `effects`).
 
@@ -16,6 +17,7 @@ pub mod deployments;
 pub mod domains;
 pub mod entry;
 pub mod evidence;
+pub mod history;
 pub mod images;
 pub mod load;
 pub mod maintenance;

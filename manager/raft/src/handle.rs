@@ -25,7 +25,7 @@ use super::instance::{RaftComponents, RaftInstance};
 use super::log::LogStore;
 use super::log_file::{LogFile, LogFileError, RaftDataOwner, file_backend};
 use super::network::AddressResolver;
-use super::seal::RecordCipher;
+use super::seal::{DecryptError, RecordCipher, RecordLocation};
 use super::snapshot::Snapshots;
 use super::snapshot_file::SnapshotError;
 use super::status::{self, Leadership};
@@ -283,6 +283,15 @@ impl RaftHandle {
     /// Drops the previous data key from memory. Call this only after `reencrypt`, when all data uses the current key.
     pub fn forget_previous_key(&self, keys: &DataKeys) {
         self.shared.setup.sealer.set_keys(&DataKeys { previous: None, ..keys.clone() });
+    }
+
+    /// Encrypts a part of the load's history with the data key. The caller stores it, and repeats this after `reencrypt`.
+    pub fn encrypt_history(&self, plain: &[u8]) -> Vec<u8> {
+        self.shared.setup.sealer.encrypt(RecordLocation::History, plain)
+    }
+
+    pub fn decrypt_history(&self, record: &[u8]) -> Result<zeroize::Zeroizing<Vec<u8>>, DecryptError> {
+        self.shared.setup.sealer.decrypt(RecordLocation::History, record)
     }
 
     /// Returns the size of the Raft log's file in bytes, or 0 if it cannot be read.

@@ -40,6 +40,7 @@ pub enum RecordLocation {
     LogMetadata,
     Entry { index: u64 },
     SnapshotChunk { snapshot: u128, number: u64, last: bool },
+    History,
 }
 
 /// Why a record cannot be decrypted.
@@ -175,6 +176,7 @@ impl RecordLocation {
             RecordLocation::LogMetadata => (1, 0, 0, false),
             RecordLocation::Entry { index } => (2, 0, index, false),
             RecordLocation::SnapshotChunk { snapshot, number, last } => (3, snapshot, number, last),
+            RecordLocation::History => (4, 0, 0, false),
         };
         let mut bytes = [0; 26];
         bytes[0] = kind;

@@ -5,12 +5,13 @@
 //! it.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use anyhow::anyhow;
 use api::audit::Audit;
 use api::audit::select::AuditFilter;
+use control::history::{ClusterHistory, HistoryCursor, HistoryPage};
 use control::load::{LeaderLoad, LoadQuery};
 use model::engine_api::access::AuditAnswer;
 use model::limits::{FRAME_BYTES_MAX, LEADER_WAIT};
@@ -40,6 +41,8 @@ pub enum ManagerRequest {
     Load(LoadQuery),
     /// Read the highest feature level that the other manager supports.
     LevelMax,
+    /// Read a page of the other manager's history of the last week.
+    History(HistoryCursor),
 }
 
 /// Response to a `ManagerRequest`.
@@ -57,6 +60,7 @@ pub enum ManagerResponse {
     /// The requested load, in the JSON format of the API.
     Load(#[serde(with = "serde_bytes")] Vec<u8>),
     LevelMax(FeatureLevel),
+    History(HistoryPage),
 }
 
 /// Why a write to the leader or a consistent read has failed.
@@ -89,6 +93,8 @@ pub struct Forward {
     pub audit: Arc<OnceLock<Audit>>,
     /// Load of the cluster. Empty unless this manager is the leader.
     pub load: LeaderLoad,
+    /// This manager's copy of the history of the last week.
+    pub history: Arc<Mutex<ClusterHistory>>,
 }
 
 /// Which leaders may accept a proposal.
@@ -199,6 +205,7 @@ impl Forward {
                 let audit = self.audit.get().cloned().unwrap_or_default();
                 ManagerResponse::Audit(within_a_frame(audit.read(selection.bounded()).await))
             }
+            ManagerRequest::History(cursor) => ManagerResponse::History(self.history().page(cursor)),
             ManagerRequest::LevelMax => ManagerResponse::LevelMax(model::program::level_max()),
             ManagerRequest::Load(query) => {
                 self.own_load(&query).map_or(ManagerResponse::NotLeader, ManagerResponse::Load)
@@ -235,6 +242,7 @@ impl Forward {
                 ManagerResponse::Uncertain
                 | ManagerResponse::ReadIndex(_)
                 | ManagerResponse::Audit(_)
+                | ManagerResponse::History(_)
                 | ManagerResponse::LevelMax(_)
                 | ManagerResponse::Load(_),
             )
@@ -276,6 +284,18 @@ impl Forward {
     pub async fn level_max_of(&self, peer: Peer) -> Option<FeatureLevel> {
         match self.query(peer, ManagerRequest::LevelMax).await {
             Ok(ManagerResponse::LevelMax(level)) => Some(level),
+            _ => None,
+        }
+    }
+
+    pub fn history(&self) -> MutexGuard<'_, ClusterHistory> {
+        self.history.lock().expect("no holder panics")
+    }
+
+    /// Returns a page of another manager's history, or `None` if the manager does not respond.
+    pub async fn history_of(&self, peer: Peer, cursor: HistoryCursor) -> Option<HistoryPage> {
+        match self.query(peer, ManagerRequest::History(cursor)).await {
+            Ok(ManagerResponse::History(page)) => Some(page),
             _ => None,
         }
     }

@@ -5,6 +5,7 @@
 
 mod blobs;
 mod cluster_control;
+mod history;
 mod images;
 mod leases;
 mod quorum_alarm;
@@ -108,6 +109,8 @@ pub struct ManagerParts {
     images: ImageDistributor,
     blobs: Arc<LocalBlobs>,
     leases: Mutex<LeaseTable>,
+    /// Locked while the file is read or written.
+    history_file: Mutex<PathBuf>,
     /// Time since which this manager knows no leader. `None` while it knows one.
     no_leader_since: Mutex<Option<Timestamp>>,
 }
@@ -126,6 +129,7 @@ impl ManagerHandle {
             let store = ClusterStore::new();
             let members = gossip.clone();
             let alarm_file = settings.raft_folder.join("quorum-alarm");
+            let history_file = Mutex::new(settings.raft_folder.join("history"));
             let raft = RaftHandle::start(
                 RaftSettings {
                     folder: settings.raft_folder,
@@ -155,6 +159,7 @@ impl ManagerHandle {
                 clock,
                 audit: Arc::default(),
                 load: sessions.load().clone(),
+                history: Arc::default(),
             };
             let manager = Self(Arc::new(ManagerParts {
                 forward,
@@ -171,6 +176,7 @@ impl ManagerHandle {
                 images: ImageDistributor::default(),
                 blobs: LocalBlobs::new(settings.blob_folder),
                 leases: Mutex::default(),
+                history_file,
                 no_leader_since: Mutex::default(),
             }));
             let control = ControlLoop {
@@ -183,6 +189,8 @@ impl ManagerHandle {
                 tasks: manager.tasks.clone(),
             };
             manager.tasks.spawn(control.run());
+            manager.load_history().await;
+            manager.tasks.spawn(manager.clone().keep_history());
             manager.tasks.spawn_until_stopped(manager.clone().follow_cluster());
             manager.tasks.spawn_until_stopped(manager.clone().follow_leadership());
             manager.tasks.spawn_until_stopped(manager.clone().follow_blobs());
@@ -388,7 +396,9 @@ impl ManagerHandle {
 
     /// Encrypts all Raft data with `keys.current`. When the function returns, no data on disk requires `keys.previous`.
     pub async fn reseal(&self, keys: &DataKeys) -> Result<(), ResealError> {
-        self.forward.raft.reencrypt(keys).await
+        self.forward.raft.reencrypt(keys).await?;
+        self.save_history().await;
+        Ok(())
     }
 
     /// Removes the previous data key from memory. Call this only when no data on disk requires this key any longer.

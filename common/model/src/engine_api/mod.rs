@@ -14,6 +14,7 @@ pub mod entry;
 mod error;
 pub mod event;
 pub mod exec;
+pub mod history;
 pub mod http;
 pub mod image;
 pub mod job;

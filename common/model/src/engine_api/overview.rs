@@ -130,6 +130,10 @@ document! {
         /// failed connections per second in the same intervals. The intervals are the same for all services.
         pub connections: Vec<f64>,
         pub failures: Vec<f64>,
+        /// HTTP requests through the routes of the service in the last ten minutes.
+        pub requests: u64,
+        /// Number of these requests whose response has a status of 500 or more.
+        pub request_errors: u64,
     }
 
     pub struct StackOverview {

@@ -17,6 +17,9 @@ pub struct LoadReport {
     pub tasks: Vec<(TaskId, LoadSample)>,
     /// The node's wall clock when it sent the report. The leader compares it with its own clock.
     pub sent_at: Timestamp,
+    /// Used space on the fullest disk with data of the node or its engine, in thousandths. 0 if it is unknown.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub disk_permille: u16,
     /// At most `LOAD_REPORT_TASKS_MAX`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub requests: Vec<RequestSample>,

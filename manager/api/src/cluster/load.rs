@@ -1,7 +1,9 @@
 //! Endpoints below `/swarm/x/load`: the load of nodes, services and tasks. The leader has the data and writes the
-//! response.
+//! response. Each manager responds to `/swarm/x/history` from its own copy of the last week.
 
+use control::history::HistorySubject;
 use control::load::LoadQuery;
+use model::engine_api::history::UsageHistory;
 use model::object::TaskId;
 
 use crate::context::{ApiCall, ApiContext, ClusterView};
@@ -40,4 +42,23 @@ pub(crate) async fn node(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(context, call.query()).await?;
     let node = lookup::node(&view.tables, &call.name)?;
     Ok(response::json_text(view.control.load(LoadQuery::Node(node.id)).await?))
+}
+
+pub(crate) async fn service_history(context: &ApiContext, call: ApiCall) -> ApiResult {
+    let view = ClusterView::of(context, call.query()).await?;
+    let service = lookup::service(&view.tables, &call.name)?;
+    let history = view.control.history(HistorySubject::Service(service.id), history_seconds(&call)?);
+    response::json(&UsageHistory { name: service.name().into(), ..history })
+}
+
+pub(crate) async fn node_history(context: &ApiContext, call: ApiCall) -> ApiResult {
+    let view = ClusterView::of(context, call.query()).await?;
+    let node = lookup::node(&view.tables, &call.name)?;
+    let history = view.control.history(HistorySubject::Node(node.id), history_seconds(&call)?);
+    response::json(&UsageHistory { name: node.hostname_or_id(), ..history })
+}
+
+/// Returns the length of the requested period, which ends now. The default is an hour.
+fn history_seconds(call: &ApiCall) -> Result<u64, ApiError> {
+    Ok(call.query().number("seconds")?.unwrap_or(3_600) as u64)
 }

@@ -8,8 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use control::boundary::StackView;
+use control::history::HistorySubject;
 use control::load::LoadQuery;
 use futures_util::future::BoxFuture;
+use model::engine_api::history::UsageHistory;
 use model::engine_api::load::{ClusterLoad, NodeLoad};
 use model::engine_api::system::RaftStatus;
 use model::object::cluster::Authority;
@@ -96,6 +98,17 @@ impl ClusterControl for LimitedControl {
             self.limit_load(&query, json)
                 .map_err(|error| ControlError::Failed { action: "read the load", source: error.into() })
         })
+    }
+
+    /// The handler has looked up the subject. Problems only show their type, because their texts can name other stacks.
+    fn history(&self, subject: HistorySubject, seconds: u64) -> UsageHistory {
+        let mut history = self.whole.history(subject, seconds);
+        for mark in &mut history.marks {
+            if let Some(kind) = &mark.problem {
+                mark.text.clone_from(kind);
+            }
+        }
+        history
     }
 
     fn tables_if_leader(&self) -> Option<(Tables, RaftLeaderTerm)> {

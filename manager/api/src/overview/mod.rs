@@ -19,6 +19,7 @@ mod tests;
 
 use std::time::Duration;
 
+use control::history::HistorySubject;
 use control::load::{LoadQuery, OverviewLoad};
 use control::problems::ServiceJudge;
 use control::upgrades::level::upgrade_status;
@@ -40,6 +41,8 @@ use crate::http::response::{self, ApiResult};
 /// How long `/swarm/x/overview` waits for the leader, which knows the load. After this time, the response contains no
 /// load.
 const OVERVIEW_LOAD_WAIT: Duration = Duration::from_millis(300);
+/// Period in which the overview counts the requests of routes.
+const OVERVIEW_REQUEST_SECONDS: u64 = 600;
 
 /// State of the cluster as this manager knows it.
 struct OverviewView<'a> {
@@ -69,6 +72,7 @@ pub(crate) async fn overview(context: &ApiContext, call: ApiCall) -> ApiResult {
     shown.problems.iter_mut().for_each(|problem| redact::problem(call.role(), problem));
     let load = load(&*control, &shown).await;
     add_load(&mut shown, &load);
+    add_requests(&mut shown, &*control);
     response::json(&shown)
 }
 
@@ -126,6 +130,15 @@ fn describe(view: &OverviewView<'_>, query: &ServiceQuery) -> ClusterOverview {
         stacks: services::stacks(tables, &services.shown),
         unassigned: tasks::unassigned(tables, &counts.unassigned),
         unassigned_count: counts.unassigned.len() as u64,
+    }
+}
+
+fn add_requests(shown: &mut ClusterOverview, control: &dyn ClusterControl) {
+    for service in &mut shown.services {
+        let Ok(id) = service.id.parse() else { continue };
+        let history = control.history(HistorySubject::Service(id), OVERVIEW_REQUEST_SECONDS);
+        service.requests = history.total(|point| point.requests);
+        service.request_errors = history.total(|point| point.errors);
     }
 }
 

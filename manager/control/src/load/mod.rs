@@ -2,7 +2,7 @@
 //! leader starts without data and has current values after one interval of the nodes' reports.
 //!
 //! - `windows`: the latest report of each node, and the history of each node and service.
-//! - `values`, `history`: sums and means of measured values.
+//! - `values`, `history`: sums and means of measured values. `unrecorded`: the input of `crate::history`.
 //! - `view`, `overview`, `exclusions`: present the data for the API and for metrics.
 //!
 //! Tasks that are not assigned to the sender of a report are ignored.
@@ -12,6 +12,7 @@ mod history;
 mod overview;
 mod requests;
 mod rollouts;
+mod unrecorded;
 mod values;
 mod view;
 mod windows;
@@ -59,6 +60,7 @@ impl LeaderLoad {
     pub fn record(&self, from: NodeId, report: LoadReport, tables: &Tables, now: Monotonic) -> bool {
         let is_accepted = self.lock().accepts_report(from, now);
         if is_accepted {
+            self.lock().unrecorded.count(from, &report, tables);
             let tasks = windows::tasks_of_node(tables, from, report.tasks);
             let samples = tasks.iter().map(|task| (task.service, task.sample));
             self.lock().evidence.record(from, report.evidence, samples, now);

@@ -15,6 +15,7 @@ use model::wire::load::{LoadSample, RequestSample, TaskExclusion};
 use store::Tables;
 
 use super::history::{LoadHistory, interval_at};
+use super::unrecorded::UnrecordedLoad;
 use super::values::LoadValues;
 use crate::evidence::NodeReports;
 
@@ -23,6 +24,7 @@ pub struct LoadWindows {
     pub(super) evidence: NodeReports,
     nodes: BTreeMap<NodeId, NodeWindow>,
     services: BTreeMap<ServiceId, LoadHistory>,
+    pub unrecorded: UnrecordedLoad,
     /// When the current values were last added to the histories, or when the first report arrived if this has not
     /// happened yet.
     added_at: Option<Monotonic>,

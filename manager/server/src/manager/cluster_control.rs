@@ -7,12 +7,14 @@ use anyhow::anyhow;
 use api::audit::select::AuditFilter;
 use api::{ApiError, BlobCopies, ClusterControl, ControlError, LogsError};
 use bytes::Bytes;
+use control::history::HistorySubject;
 use control::load::LoadQuery;
 use control::nodes::liveness;
 use effects::{acme, webhook};
 use futures_util::future::BoxFuture;
 use gossip::GossipNode;
 use model::engine_api::access::AuditAnswer;
+use model::engine_api::history::UsageHistory;
 use model::engine_api::problem::Problem;
 use model::engine_api::system as api_system;
 use model::error_chain::Report;
@@ -267,6 +269,10 @@ impl ClusterControl for ManagerHandle {
 
     fn load(&self, query: LoadQuery) -> BoxFuture<'_, Result<Vec<u8>, ControlError>> {
         Box::pin(async move { self.forward.load(query).await.map_err(to_control) })
+    }
+
+    fn history(&self, subject: HistorySubject, seconds: u64) -> UsageHistory {
+        self.forward.history().read(subject, seconds, self.forward.now())
     }
 
     fn new_join_token(&self, authority: &Authority) -> Result<Sensitive, ControlError> {

@@ -42,6 +42,7 @@ pub async fn measure(
     agent: AgentHandle,
     mesh: Mesh,
     clock: Arc<dyn Clock>,
+    disk_permille: impl Fn() -> u16,
     reports: watch::Sender<Option<LoadReport>>,
 ) {
     let mut timer = tokio::time::interval(LOAD_PERIOD);
@@ -66,6 +67,7 @@ pub async fn measure(
                 report.evidence.routes = mesh.route_results().await;
                 report.evidence.broken_paths = mesh.broken_paths();
                 reports.send_replace(Some(LoadReport {
+                    disk_permille: disk_permille(),
                     sent_at: clock.now(),
                     requests: requests.unwrap_or_default(),
                     ..report

@@ -112,7 +112,17 @@ async fn start_member(
     });
     // This clock stands still, as in a paused virtual machine, so that proposals do not expire.
     let clock = Arc::new(ManualClock::starting_at(SystemClock.now()));
-    Forward { me, address, raft, store, transport, clock, audit: Arc::default(), load: Default::default() }
+    Forward {
+        me,
+        address,
+        raft,
+        store,
+        transport,
+        clock,
+        audit: Arc::default(),
+        load: Default::default(),
+        history: Arc::default(),
+    }
 }
 
 fn control_loop(member: &Forward, tasks: &BackgroundTasks) -> impl Future<Output = ()> + use<> {
