@@ -215,12 +215,30 @@ function morph(old, next) {
   }
 }
 
+const dayClock = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short", hour: "2-digit", minute: "2-digit" });
+
+// Shows the values of all charts at the time under the pointer. A click opens the logs of this time.
+function pointAtChart({ type, target, clientX }) {
+  const chart = target.closest?.("[data-values]");
+  if (!chart) return all(".axis b").forEach((label) => label.replaceChildren());
+  const { start, step, logs } = byId("charts").dataset;
+  const { left, width } = chart.getBoundingClientRect();
+  const index = Math.floor((Math.max(0, clientX - left) / width) * chart.viewBox.baseVal.width);
+  const from = Number(start) + index * step;
+  for (const other of all("[data-values]")) {
+    const value = other.dataset.values.split("|")[index] || "no value";
+    other.parentElement.querySelector(".axis b").textContent = `${dayClock.format(from * 1000)}: ${value}`;
+  }
+  if (type === "click" && logs) location.assign(`${logs}&from=${from}&to=${from + Number(step)}#charts`);
+}
+
 // Shows times in the time zone of the browser. Times that are older than a day become dates.
 function localize() {
   for (const time of all("time:not(.log time)")) {
     const at = new Date(time.dateTime);
     const isOld = "past" in time.dataset && Date.now() - at > 86_400_000;
-    time.textContent = isOld ? at.toLocaleDateString("en-GB", { day: "numeric", month: "short" }) : at.toLocaleTimeString("en-GB");
+    if ("day" in time.dataset) time.textContent = dayClock.format(at);
+    else time.textContent = isOld ? at.toLocaleDateString("en-GB", { day: "numeric", month: "short" }) : at.toLocaleTimeString("en-GB");
   }
 }
 
@@ -324,6 +342,7 @@ addEventListener("DOMContentLoaded", () => {
   setInterval(showConnection, 1000);
   document.addEventListener("visibilitychange", follow);
   document.addEventListener("keydown", press);
+  for (const type of ["mousemove", "click"]) document.addEventListener(type, pointAtChart);
   document.addEventListener("input", ({ target }) => {
     if (target.id !== "filter") return;
     filter();

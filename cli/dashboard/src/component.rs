@@ -2,6 +2,7 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
+use model::engine_api::history::from_seconds;
 use model::engine_api::problem::ProblemSeverity;
 use model::time::Timestamp;
 
@@ -173,6 +174,19 @@ impl ClockTime {
 impl HtmlSafe for Mark {}
 impl HtmlSafe for CommandLine {}
 impl HtmlSafe for Action {}
+/// A date with a time of day, from seconds since 1970. The script of the page converts it to the time zone of the browser.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Template)]
+#[template(source = r#"<time datetime="{{ self.utc() }}Z" data-day>{{ self.utc() }}</time>"#, ext = "html")]
+pub struct DayTime(pub u64);
+
+impl DayTime {
+    /// Returns the time as `2026-11-20T08:00:00`.
+    pub fn utc(&self) -> String {
+        from_seconds(self.0).to_rfc3339().chars().take(19).collect()
+    }
+}
+
+impl HtmlSafe for DayTime {}
 impl HtmlSafe for ClockTime {}
 impl HtmlSafe for PastTime {}
 

@@ -4,6 +4,7 @@
 //! - `component`: small elements that several pages use, such as command lines and state marks. `graph`: SVG graphs.
 //! - `action`: the commands that buttons can run. `cluster_options`: options in the commands that pages show.
 //! - `heading`: the top of the page of an object. `application`: domains, volumes, schedules and scaling on several pages.
+//! - `charts`: the last hour, day or week of a service or node.
 //! - `name`: names, versions and colours of objects.
 //! - `no_leader`: warns about old data.
 //! - `task`: names, states, errors and reservations of tasks. `verdict`: states of services.
@@ -16,6 +17,7 @@
 
 pub mod action;
 pub mod application;
+pub mod charts;
 pub mod cluster_options;
 pub mod component;
 pub mod events;

@@ -63,6 +63,8 @@ struct Row<'a> {
     memory: String,
     connections: String,
     failures: String,
+    /// Server errors of the routes, such as `3 of 552`.
+    errors: String,
     trend: Option<Spark>,
     age: String,
 }
@@ -152,6 +154,9 @@ fn row<'a>(service: &'a ServiceOverview, problems: &[Problem], now: Timestamp) -
         memory: text::or_dash(load.and_then(|load| load.memory_bytes).map(text::bytes)),
         connections: text::or_dash(rate.map(text::rate)),
         failures: text::rate(failures.round()),
+        errors: text::or_dash((service.requests > 0).then(|| {
+            [service.request_errors, service.requests].map(|count| text::rate(count as f64)).join(" of ")
+        })),
         trend: has_trend.then(|| {
             let scale_max = scale_max(&service.connections);
             Spark::new("Connections, last 10 minutes", &service.connections, &service.failures, scale_max)

@@ -49,6 +49,10 @@ pub struct LogLine {
 }
 
 impl LogLine {
+    pub fn is_warning(&self) -> bool {
+        self.warning.is_some()
+    }
+
     pub fn new(time: Option<Timestamp>, source: LogSource, text: LogText) -> Self {
         let warning = text.is_warning.then(|| Mark::new(Shape::Triangle, Tone::Warn).labelled("warning"));
         Self { time: time.map(Timestamp::to_rfc3339), source, text: text.text, warning, is_note: false }

@@ -49,6 +49,8 @@ pub struct ServiceData {
     pub networks: BTreeMap<String, String>,
     /// Problems of the cluster and all its objects.
     pub problems: Vec<Problem>,
+    /// Start and end of the displayed logs in seconds since 1970. `None` follows the newest lines.
+    pub log_period: Option<(u64, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -65,9 +65,13 @@ pub async fn send_updates(
 ) {
     let sent = Notify::new();
     let logs = async {
-        if let PageAddress::Service(name) = address {
+        if let PageAddress::Service(name, _, period) = address {
             sent.notified().await; // the browser can insert log lines only after it has received the page
-            logs::send_logs(dashboard, name, after, events).await;
+            match period {
+                None => logs::send_logs(dashboard, name, after, events).await,
+                Some(period) if after.is_none() => logs::send_period(dashboard, name, *period, events).await,
+                Some(_) => {} // the browser has connected again, and already has the lines
+            }
         }
     };
     tokio::join!(send_pages(dashboard, address, &sent, events), logs);

@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use super::Dashboard;
 use super::live::LiveMessage;
 use crate::client::{ClientError, escape};
+use crate::command::service::frames::LogStreamDecoder;
 use crate::command::service::log_reader::{LogTarget, PrintableLine, ServiceLogReader};
 use crate::command::service::logs::LogFlags;
 use crate::exit::ExitReason;
@@ -31,6 +32,10 @@ const DASHBOARD_LOG_PERIOD: Duration = Duration::from_millis(250);
 /// Maximum number of log lines that the dashboard sends to the browser at a time. If tasks write faster, older lines
 /// are skipped.
 const DASHBOARD_LOG_LINES_MAX: usize = 200;
+/// Maximum number of lines of a past period. The second half is reserved for warnings and errors.
+const PERIOD_LINES_MAX: usize = 900;
+/// Maximum time for reading the logs of a past period. The page then shows the lines that have arrived.
+const PERIOD_WAIT: Duration = Duration::from_secs(15);
 
 /// Sends the log lines of a service to the browser until the future is dropped. `after` is the time of the last line
 /// that the browser has already received. It is `None` on the first connection, and for tasks with a terminal (TTY),
@@ -72,6 +77,52 @@ pub async fn send_logs(
         }
         tokio::time::sleep(DASHBOARD_REFRESH_PERIOD).await;
     }
+}
+
+/// Sends the log lines between two times, which are seconds since 1970.
+pub async fn send_period(
+    dashboard: &Dashboard,
+    service: &str,
+    (from, to): (u64, u64),
+    events: &mpsc::Sender<Bytes>,
+) {
+    let mut lines = Vec::new();
+    let mut skipped = 0_u64;
+    let read = async {
+        let path = format!("/services/{}", escape(service));
+        let service = short_name(&dashboard.client.get(&path).await?).into();
+        let mut names = TaskNames { dashboard, service, known: BTreeMap::new() };
+        let options = "details=1&frames=1&stderr=1&stdout=1&tail=all&timestamps=1";
+        let mut stream =
+            dashboard.client.stream(&format!("{path}/logs?{options}&since={from}&until={to}")).await?;
+        let mut frames = LogStreamDecoder::default();
+        while let Some(chunk) = stream.chunk().await? {
+            frames.push(&chunk);
+            while let Some(line) = frames.next_line()? {
+                let time = line.timestamp().and_then(Timestamp::from_rfc3339);
+                let source = names.of(line.task().unwrap_or_default()).await;
+                let line = LogLine::new(time, source, LogText::new(line.text().trim_ascii_end()));
+                let lines_max = if line.is_warning() { PERIOD_LINES_MAX } else { PERIOD_LINES_MAX / 2 };
+                if lines.len() < lines_max {
+                    lines.push((time, line));
+                } else {
+                    skipped += 1;
+                }
+            }
+        }
+        anyhow::Ok(())
+    };
+    let result = tokio::time::timeout(PERIOD_WAIT, read).await;
+    let note = match result {
+        Err(_) => "Reading the logs takes too long. The command above shows all lines.".into(),
+        Ok(Err(error)) => format!("Cannot read all logs: {error:#}"),
+        Ok(Ok(())) if skipped > 0 => format!("{skipped} lines skipped. The command above shows all lines."),
+        Ok(Ok(())) if lines.is_empty() => "No output in this period".into(),
+        Ok(Ok(())) => "End of this period".into(),
+    };
+    lines.sort_by_key(|(time, _)| *time);
+    let shown: Vec<LogLine> = lines.into_iter().map(|(_, line)| line).chain([LogLine::note(note)]).collect();
+    let _ = events.send(event(dashboard, Some(SystemClock.now()), &shown)).await;
 }
 
 /// Returns the name of the service without its stack.

@@ -1,9 +1,11 @@
 //! Requests the data of a page from the daemon.
 
+use dashboard::charts::{self, ChartRange};
 use dashboard::events::{EventFilter, EventKind};
 use dashboard::node::NodePageData;
 use dashboard::page::{Page, PageContext};
 use dashboard::stack::StackPageData;
+use model::engine_api::history::UsageHistory;
 use model::engine_api::load::NodeLoad;
 use model::engine_api::node::Node;
 use model::engine_api::overview::ClusterOverview;
@@ -27,10 +29,10 @@ pub enum PageAddress {
     },
     Events(EventFilter),
     /// The hostname or ID of a node.
-    Node(String),
+    Node(String, ChartRange),
     Stack(String),
-    /// The name or ID of a service.
-    Service(String),
+    /// The name or ID of a service, and the period of its logs in seconds since 1970.
+    Service(String, ChartRange, Option<(u64, u64)>),
 }
 
 impl PageAddress {
@@ -38,15 +40,19 @@ impl PageAddress {
     /// the token.
     pub fn parse(path: &str, query: &str) -> Option<Self> {
         let filter = || parameter(query, "filter").unwrap_or_default();
+        let range = parameter(query, "range").and_then(|name| ChartRange::parse(&name)).unwrap_or_default();
+        let time = |name| parameter(query, name)?.parse::<u64>().ok();
         match path {
             "" => Some(Self::Overview { filter: filter() }),
             "events" => {
                 let kind = parameter(query, "type").and_then(|kind| EventKind::parse(&kind));
                 Some(Self::Events(EventFilter { kind, text: filter() }))
             }
-            "node" => parameter(query, "name").map(Self::Node),
+            "node" => parameter(query, "name").map(|name| Self::Node(name, range)),
             "stack" => parameter(query, "name").map(Self::Stack),
-            "service" => parameter(query, "name").map(Self::Service),
+            "service" => {
+                parameter(query, "name").map(|name| Self::Service(name, range, time("from").zip(time("to"))))
+            }
             _ => None,
         }
     }
@@ -83,28 +89,46 @@ impl Dashboard {
                 let context = self.context(&SystemClock.now().to_rfc3339());
                 Ok((dashboard::events::page(&self.changes.events(), filter), context))
             }
-            PageAddress::Node(name) => {
+            PageAddress::Node(name, range) => {
                 let data = self.node(name).await?;
                 let context = self.context(&data.overview.time);
-                Ok((dashboard::node::page(&data, &context), context))
+                let mut page = dashboard::node::page(&data, &context);
+                if let Some(history) = self.history("nodes", &data.node.id, *range).await {
+                    charts::insert_for_node(&mut page, name, &history, *range);
+                }
+                Ok((page, context))
             }
             PageAddress::Stack(name) => {
                 let data = self.stack(name).await?;
                 let context = self.context(&data.overview.time);
                 self.with_application(dashboard::stack::page(&data, &context), context, "stack", name).await
             }
-            PageAddress::Service(name) => match service::request(&self.client, name).await? {
-                Some(data) => {
-                    let context = self.context(&data.explanation.time);
-                    let page = dashboard::service::page(&data, &context);
-                    self.with_application(page, context, "service", &data.service.spec.name).await
+            PageAddress::Service(name, range, log_period) => {
+                match service::request(&self.client, name).await? {
+                    Some(mut data) => {
+                        data.log_period = *log_period;
+                        let context = self.context(&data.explanation.time);
+                        let page = dashboard::service::page(&data, &context);
+                        let (mut page, context) =
+                            self.with_application(page, context, "service", &data.service.spec.name).await?;
+                        if let Some(history) = self.history("services", &data.service.id, *range).await {
+                            charts::insert_for_service(&mut page, &history, *range);
+                        }
+                        Ok((page, context))
+                    }
+                    None => {
+                        let context = self.context(&SystemClock.now().to_rfc3339());
+                        Ok((dashboard::service::missing_page(name), context))
+                    }
                 }
-                None => {
-                    let context = self.context(&SystemClock.now().to_rfc3339());
-                    Ok((dashboard::service::missing_page(name), context))
-                }
-            },
+            }
         }
+    }
+
+    /// Requests the values of the charts. A page has no charts if this fails, for example with an older manager.
+    async fn history(&self, kind: &str, id: &str, range: ChartRange) -> Option<UsageHistory> {
+        let path = format!("/swarm/x/history/{kind}/{id}?seconds={}&consistency=local", range.seconds());
+        self.client.get(&path).await.ok()
     }
 
     /// Adds the domains, volumes and schedules of the services that the parameter `key` selects.
@@ -174,8 +198,9 @@ mod tests {
         let cases = [ // path, query, page
             ("",        "",                       overview("")),
             ("",        "filter=a+b%2Bc%26&x=1",  overview("a b+c&")),
-            ("node",    "filter=x&name=n1",       Some(PageAddress::Node("n1".into()))),
-            ("service", "name=%ff",               Some(PageAddress::Service("\u{fffd}".into()))),
+            ("node",    "filter=x&name=n1",       Some(PageAddress::Node("n1".into(), ChartRange::Hour))),
+            ("service", "name=%ff",               Some(PageAddress::Service("\u{fffd}".into(), ChartRange::Hour, None))),
+            ("service", "name=a&range=day&from=1&to=2", Some(PageAddress::Service("a".into(), ChartRange::Day, Some((1, 2))))),
             ("service", "names=web",              None),
             ("live/",   "",                       None),
         ];

@@ -40,7 +40,7 @@ pub async fn request(client: &ApiClient, name: &str) -> Result<Option<ServiceDat
         client.get::<Vec<Problem>>("/swarm/x/problems")
     );
     let problems = problems.unwrap_or_default();
-    Ok(Some(ServiceData { load, networks, problems, service, explanation, history }))
+    Ok(Some(ServiceData { load, networks, problems, service, explanation, history, log_period: None }))
 }
 
 /// Requests the load of the displayed tasks. Only the leader has these values. The page also works without a leader, so

@@ -32,7 +32,7 @@ pub fn graphs(history: &[LoadPoint]) -> String {
 }
 
 /// Draws the values as bars whose height is relative to `highest`. A bar without any known value is a space.
-fn bars(values: &[Option<f64>], highest: f64) -> String {
+pub fn bars(values: &[Option<f64>], highest: f64) -> String {
     let values_per_bar = values.len().div_ceil(BARS_MAX).max(1);
     let bars = values.chunks(values_per_bar).map(|values| {
         let value = values.iter().flatten().copied().reduce(f64::max);

@@ -2,19 +2,24 @@
 
 use std::time::Duration;
 
+use model::engine_api::history::{UsageHistory, to_seconds};
+use model::engine_api::service::Service;
 use model::limits::LOAD_VIEW_PERIOD;
 use model::time::Clock;
 use serde_json::Value;
 use system::clock::SystemClock;
 
 use super::{NO_DATA, request_nodes, request_services, waiting_message};
-use crate::client::{ApiClient, ClientError};
+use crate::client::{ApiClient, ClientError, escape};
 use crate::command::node;
+use crate::exit::{CommandFailure, ExitReason};
 use crate::load_view::graph::graphs;
+use crate::load_view::history;
 use crate::load_view::rows::{LoadRow, LoadTable, fit_columns};
 use crate::output::listing::{ListFlags, ListFormat};
 use crate::output::live::{self, LiveOutput};
-use crate::output::{note, terminal_width};
+use crate::output::{note, print, terminal_width};
+use crate::parse::moment;
 
 /// How long `swarm service stats --no-stream` and similar commands wait if the leader is new and has no load data yet.
 const LOAD_VIEW_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -35,11 +40,16 @@ Columns for --format:
 Examples:
   swarm service stats
   swarm service stats web
+  swarm service stats --since 24h web
   swarm service stats --no-stream --format 'table {{.Name}}\\t{{.CPUPerc}}' web api")]
 pub struct ServiceArgs {
     /// Names, IDs or ID prefixes of the services [default: all services]
     #[arg(value_name = "SERVICE")]
     pub services: Vec<String>,
+
+    /// Show the history since a timestamp or relative time (e.g. 24h), at most a week
+    #[arg(long, value_name = "TIME")]
+    pub since: Option<String>,
 
     #[command(flatten)]
     pub flags: StatsFlags,
@@ -80,8 +90,38 @@ pub struct StatsFlags {
 }
 
 pub async fn run_services(args: ServiceArgs, client: &ApiClient) -> anyhow::Result<()> {
+    if let Some(since) = &args.since {
+        return show_history(&args, since, client).await;
+    }
     let request = async || request_services(client, &args.services).await;
     live::until_interrupted(show(&args.flags, request)).await
+}
+
+async fn show_history(args: &ServiceArgs, since: &str, client: &ApiClient) -> anyhow::Result<()> {
+    let invalid = |text: String| CommandFailure::new(ExitReason::Usage, text);
+    let is_json = match args.flags.list.format {
+        ListFormat::Table => false,
+        ListFormat::Json => true,
+        ListFormat::TableOf(_) | ListFormat::Rows(_) => {
+            return Err(invalid("--since supports no templates: use --format json".into()).into());
+        }
+    };
+    let now = SystemClock.now();
+    let since: f64 = moment::parse(since, now).map_err(invalid)?.parse()?;
+    let seconds = to_seconds(now).saturating_sub(since as u64);
+    let mut names = args.services.clone();
+    if names.is_empty() {
+        let services: Vec<Service> = client.get("/services").await?;
+        names.extend(services.into_iter().map(|service| service.spec.name));
+        names.sort();
+    }
+    let mut texts = Vec::new();
+    for name in names {
+        let path = format!("/swarm/x/history/services/{}?seconds={seconds}", escape(&name));
+        let usage: UsageHistory = client.get(&path).await?;
+        texts.push(if is_json { serde_json::to_string(&usage)? + "\n" } else { history::describe(&usage) });
+    }
+    Ok(print(&texts.join(if is_json { "" } else { "\n" }))?)
 }
 
 pub async fn run_nodes(args: NodeArgs, client: &ApiClient) -> anyhow::Result<()> {
