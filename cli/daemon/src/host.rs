@@ -584,11 +584,7 @@ impl ApiHost for NodeHost {
 }
 
 fn phase_after_error(error: &anyhow::Error) -> NodePhase {
-    let reason = match (error.downcast_ref(), recovery::advice(error)) {
-        (Some(NodeFailure::CertificatesExpired), _) => NodeFailure::CertificatesExpired,
-        (_, Some(advice)) => NodeFailure::Other(format!("{error:#}. {advice}")),
-        (_, None) => NodeFailure::Other(format!("{error:#}")),
-    };
+    let reason = recovery::failure(error);
     error!(error = %reason, "could not start this node");
     NodePhase::Broken(reason)
 }

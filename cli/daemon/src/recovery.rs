@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use api::NodeFailure;
 use raft::RaftStartError;
 use system::disk::DiskError;
 use transport::identity_file::IdentityFileError;
@@ -49,4 +50,13 @@ pub fn advice(error: &anyhow::Error) -> Option<&'static str> {
     let identity = error.downcast_ref().is_some_and(IdentityFileError::is_damage);
     let raft = error.downcast_ref().is_some_and(RaftStartError::is_damage);
     (identity || raft).then_some(REPLACE_NODE)
+}
+
+/// Describes why this node could not start, together with the advice for its recovery.
+pub fn failure(error: &anyhow::Error) -> NodeFailure {
+    match (error.downcast_ref(), advice(error)) {
+        (Some(NodeFailure::CertificatesExpired), _) => NodeFailure::CertificatesExpired,
+        (_, Some(advice)) => NodeFailure::Other(format!("{error:#}. {advice}")),
+        (_, None) => NodeFailure::Other(format!("{error:#}")),
+    }
 }

@@ -13,7 +13,8 @@ pub(super) fn check(
     disks: &[Rows],
 ) -> Result<(), Violation> {
     let GuaranteeChecks { facts, requests, data, .. } = checks;
-    for service in report.services.iter().filter(|service| !service.is_named && !report.blames_machines) {
+    let names_cause = report.blames_machines || report.services.iter().any(|service| service.is_blamed);
+    for service in report.services.iter().filter(|service| !service.is_named && !names_cause) {
         if service.replicas > 0 && facts.downtime(&service.name) > REPORT_TIME {
             return violated("G12: `doctor` does not name a service without a working task", &service.name);
         }
