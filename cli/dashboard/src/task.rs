@@ -47,7 +47,7 @@ pub fn mark(state: TaskState) -> Mark {
         TaskState::Complete => (Shape::Check, Tone::Plain),
         TaskState::Shutdown | TaskState::Remove => (Shape::Bars, Tone::Plain),
     };
-    Mark::new(shape, tone).labelled(&state.to_string())
+    Mark::new(shape, tone).labelled(state.to_string())
 }
 
 /// Returns the mark and the text for the state of a task. The mark has no label for screen readers, because the text is
@@ -96,7 +96,7 @@ mod tests {
             (TaskState::Shutdown, Shape::Bars,          Tone::Plain),
         ];
         for (state, shape, tone) in cases {
-            assert_eq!(mark(state), Mark::new(shape, tone).labelled(&state.to_string()));
+            assert_eq!(mark(state), Mark::new(shape, tone).labelled(state.to_string()));
         }
     }
 

@@ -118,16 +118,19 @@ fn write(path: &Path, parts: &[&[u8]], sync: SyncPolicy) -> Result<(), DiskError
 /// Reads a file that `save` wrote, and returns its format and content. Returns `None` if the file does not exist, and
 /// an error if it is damaged or was saved with another `kind`.
 pub fn load(path: &Path, kind: &str) -> Result<Option<(u32, Vec<u8>)>, DiskError> {
+    load_up_to(path, kind, STATE_FILE_BYTES_MAX)
+}
+
+/// Like `load`, with another limit for the size of the file.
+pub fn load_up_to(path: &Path, kind: &str, bytes_max: usize) -> Result<Option<(u32, Vec<u8>)>, DiskError> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(DiskError::io("open", path)(error)),
     };
     let mut bytes = Vec::new();
-    file.take(STATE_FILE_BYTES_MAX as u64 + 1)
-        .read_to_end(&mut bytes)
-        .map_err(DiskError::io("read", path))?;
-    parse(&bytes, kind)
+    file.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(DiskError::io("read", path))?;
+    parse(&bytes, kind, bytes_max)
         .map(Some)
         .map_err(|reason| DiskError::Damaged { path: path.to_path_buf(), reason: format!("{reason:#}") })
 }
@@ -150,9 +153,9 @@ pub fn sync_dir(folder: &Path) -> Result<(), DiskError> {
     File::open(folder).and_then(|file| file.sync_all()).map_err(DiskError::io("sync", folder))
 }
 
-fn parse(bytes: &[u8], kind: &str) -> anyhow::Result<(u32, Vec<u8>)> {
-    if bytes.len() > STATE_FILE_BYTES_MAX {
-        bail!("it is larger than {STATE_FILE_BYTES_MAX} bytes");
+fn parse(bytes: &[u8], kind: &str, bytes_max: usize) -> anyhow::Result<(u32, Vec<u8>)> {
+    if bytes.len() > bytes_max {
+        bail!("it is larger than {bytes_max} bytes");
     }
     let end = bytes.iter().position(|byte| *byte == b'\n').context("its header is incomplete")?;
     let header = std::str::from_utf8(&bytes[..end]).map_err(|_| anyhow!("its header is not text"))?;

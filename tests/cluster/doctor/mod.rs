@@ -1,6 +1,7 @@
 //! `swarm doctor` on broken clusters: it reports exactly the fault that a test has injected, and nothing on a healthy
 //! cluster.
 
+mod evidence;
 mod faults;
 mod nodes;
 mod services;

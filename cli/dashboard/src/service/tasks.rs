@@ -152,7 +152,7 @@ mod tests {
             (TaskState::Complete,  "",                 Shape::Check,         "Complete"),
         ];
         for (state_text, error, shape, expected) in cases {
-            let task = SlotTask { state: state_text.into(), error: error.into(), ..SlotTask::default() };
+            let task = SlotTask { state: state_text, error: error.into(), ..SlotTask::default() };
             let (mark, text) = state(&task);
             assert_eq!((mark.shape, text.as_str()), (shape, expected));
         }

@@ -92,7 +92,7 @@ pub async fn send_period(
         let path = format!("/services/{}", escape(service));
         let service = short_name(&dashboard.client.get(&path).await?).into();
         let mut names = TaskNames { dashboard, service, known: BTreeMap::new() };
-        let options = "details=1&frames=1&stderr=1&stdout=1&tail=all&timestamps=1";
+        let options = "details=1&frames=1&removed=1&stderr=1&stdout=1&tail=all&timestamps=1";
         let mut stream =
             dashboard.client.stream(&format!("{path}/logs?{options}&since={from}&until={to}")).await?;
         let mut frames = LogStreamDecoder::default();
@@ -100,7 +100,10 @@ pub async fn send_period(
             frames.push(&chunk);
             while let Some(line) = frames.next_line()? {
                 let time = line.timestamp().and_then(Timestamp::from_rfc3339);
-                let source = names.of(line.task().unwrap_or_default()).await;
+                let source = match line.slot() {
+                    Some(slot) => names.of_slot(slot),
+                    None => names.of(line.task().unwrap_or_default()).await,
+                };
                 let line = LogLine::new(time, source, LogText::new(line.text().trim_ascii_end()));
                 let lines_max = if line.is_warning() { PERIOD_LINES_MAX } else { PERIOD_LINES_MAX / 2 };
                 if lines.len() < lines_max {
@@ -247,12 +250,14 @@ impl TaskNames<'_> {
     /// history. Its log lines are still displayed.
     fn removed(&self, task: &str) -> LogSource {
         match self.dashboard.changes.events().slot_of_removed_task(task) {
-            Some(slot) => {
-                let slot = (slot != 0).then_some(slot);
-                LogSource { name: task_text::name(&self.service, slot), slot, ..LogSource::default() }
-            }
+            Some(slot) => self.of_slot(slot),
             None => LogSource { name: task.chars().take(12).collect(), ..LogSource::default() },
         }
+    }
+
+    fn of_slot(&self, slot: u64) -> LogSource {
+        let slot = (slot != 0).then_some(slot);
+        LogSource { name: task_text::name(&self.service, slot), slot, ..LogSource::default() }
     }
 
     async fn request(&self, task: &str) -> Result<LogSource, ClientError> {

@@ -29,6 +29,8 @@ const OVERLAP: Duration = Duration::from_secs(120);
 const FULL_COPY_PERIOD: Duration = Duration::from_secs(6 * 3_600);
 const FILE_KIND: &str = "history";
 const FILE_FORMAT: u32 = 1;
+/// Sufficient for the maximum number of services and nodes in the history.
+const FILE_BYTES_MAX: usize = 128 << 20;
 
 impl ManagerHandle {
     pub(super) async fn keep_history(self) {
@@ -121,7 +123,9 @@ impl ManagerHandle {
 
     fn read_history_file(&self) -> anyhow::Result<()> {
         let file = self.history_file.lock().expect("no holder panics");
-        let Some((FILE_FORMAT, bytes)) = disk::load(&file, FILE_KIND)? else { return Ok(()) };
+        let Some((FILE_FORMAT, bytes)) = disk::load_up_to(&file, FILE_KIND, FILE_BYTES_MAX)? else {
+            return Ok(());
+        };
         for page in codec::decode::<Vec<ByteBuf>>(&bytes)? {
             let page = codec::decode(&self.forward.raft.decrypt_history(&page)?)?;
             self.forward.history().merge(page);
