@@ -62,6 +62,11 @@ pub fn is_routed(tables: &Tables, service: &Service) -> bool {
         && (service.spec().policy().requests_routes() || (reads_traefik && traefik::is_enabled(service)))
 }
 
+/// Returns `true` if the service has a route or a published port.
+pub(crate) fn is_server(tables: &Tables, service: &Service) -> bool {
+    !service.ports.is_empty() || is_routed(tables, service)
+}
+
 /// Returns `true` if the labels of the service can concern routes, with any settings of the cluster.
 pub fn has_labels(service: &Service) -> bool {
     !service.removed

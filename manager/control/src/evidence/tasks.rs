@@ -10,7 +10,7 @@ use model::wire::evidence::TaskSymptom;
 use store::Tables;
 
 use super::Observations;
-use crate::domains;
+use crate::domains::is_server;
 use crate::services::problems::slots::ServiceSlot;
 use crate::services::start::eligibility::may_run_global_task;
 
@@ -95,10 +95,6 @@ fn finished_slots(tables: &Tables, service: &Service) -> usize {
         .iter()
         .filter(|slot| slot.newest.status.state == TaskState::Complete)
         .count()
-}
-
-fn is_server(tables: &Tables, service: &Service) -> bool {
-    !service.ports.is_empty() || domains::is_routed(tables, service)
 }
 
 /// Returns `true` for the first attempt to start a task, as long as no step has failed.

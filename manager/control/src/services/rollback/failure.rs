@@ -4,10 +4,11 @@
 
 use model::object::lifecycle::FailureAction;
 use model::object::service::{UpdateCause, UpdateState, UpdateStatus};
-use model::object::{Service, Task};
+use model::object::{Service, Task, TaskState};
 use model::time::Timestamp;
 
 use super::{deployment, obstacle};
+use crate::domains;
 use crate::services::pass::context::ServiceContext;
 use crate::services::pass::{PlanningPass, WakeTarget};
 use crate::services::progress::slots::{ReplacementProgress, is_current};
@@ -18,7 +19,7 @@ use crate::services::spec::update_order::is_rolling_back;
 /// the monitoring period. Too many failures trigger the failure action.
 pub(crate) fn note_failure(pass: &mut PlanningPass, context: &mut ServiceContext, task: &Task) {
     let is_monitored = task.is_unproven || pass.run_time(task) <= context.update_config().monitor();
-    if !is_monitored || !is_current(pass, context, task) {
+    if !is_monitored || has_finished(pass, &context.service, task) || !is_current(pass, context, task) {
         return;
     }
     let now = pass.now;
@@ -33,6 +34,13 @@ pub(crate) fn note_failure(pass: &mut PlanningPass, context: &mut ServiceContext
         let cause = UpdateCause::FailedTask { task: task.id, error: task.status.error.clone() };
         apply_failure_action(pass, context, cause);
     }
+}
+
+/// Returns `true` if a program that is meant to run once has succeeded, such as a migration with `restart: "no"`.
+fn has_finished(pass: &PlanningPass, service: &Service, task: &Task) -> bool {
+    task.status.state == TaskState::Complete
+        && service.spec().never_restarts()
+        && !domains::is_server(pass.tables(), service)
 }
 
 /// Triggers the failure action if no slot was completed and no task has failed for the duration of the progress
