@@ -229,7 +229,7 @@ function pointAtChart({ type, target, clientX }) {
     const value = other.dataset.values.split("|")[index] || "no value";
     other.parentElement.querySelector(".axis b").textContent = `${dayClock.format(from * 1000)}: ${value}`;
   }
-  if (type === "click" && logs) location.assign(`${logs}&from=${from}&to=${from + Number(step)}#charts`);
+  if (type === "click" && logs) location.assign(`${logs}&from=${from}&to=${from + Number(step)}#logs`);
 }
 
 // Shows times in the time zone of the browser. Times that are older than a day become dates.

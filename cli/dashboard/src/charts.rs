@@ -111,7 +111,8 @@ fn chart(history: &UsageHistory, (title, read, show): ChartedValue) -> Chart {
     let known: Vec<(usize, f64)> =
         values.iter().enumerate().filter_map(|(index, value)| Some((index, (*value)?))).collect();
     let highest = known.iter().copied().max_by(|(_, one), (_, other)| one.total_cmp(other));
-    let scale_max = highest.map_or(0.0, |(_, value)| value).max(0.01);
+    let scale_min = if title == DISK.0 { 100.0 } else { 0.01 };
+    let scale_max = highest.map_or(0.0, |(_, value)| value).max(scale_min);
     let y = |value: f64| (HEIGHT - (HEIGHT - 2.0) * value / scale_max).round() - 1.0;
     let mut line = String::new();
     let mut area = String::new();
@@ -137,7 +138,7 @@ impl Charts<'_> {
     }
 
     fn logs_link(&self, from: u64, seconds: u64) -> String {
-        format!("{}&from={from}&to={}#charts", self.link(&self.range), from.saturating_add(seconds))
+        format!("{}&from={from}&to={}#logs", self.link(&self.range), from.saturating_add(seconds))
     }
 
     fn interval_link(&self, start: &u64) -> String {

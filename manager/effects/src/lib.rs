@@ -23,6 +23,7 @@ use control::evidence::{self, TargetListing};
 use control::notifications::notices;
 use model::error_chain::Report;
 use model::object::VolumeJobId;
+use model::object::backup_target::BackupLocation;
 use system::shutdown::BackgroundTasks;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinHandle;
@@ -113,18 +114,19 @@ impl EffectRunner {
                 });
             }
             ControlEffect::CompareEvidence(seen) => {
-self.spawn(|steps| async move {
-    let comparing = tokio::task::spawn_blocking(move || evidence::compare(&host.local_tables(), &seen));
-    if let Ok(claims) = comparing.await { steps.report(EffectEvent::EvidenceCompared(claims)).await; }
-}); }
-ControlEffect::ListBackups { target, location } => self.request(&self.queries, async move {
-    let requested_at = host.now();
-    let listed = async { BackupStorage::open(&*host, &location).await?.list("").await }.await;
-    let listed = listed.inspect_err(|error| warn!(name = target, error = %Report(error), "cannot list the backups of a target"));
-    let names = listed.ok().map(|backups| backups.into_iter().map(|(name, _)| name).collect());
-    EffectEvent::BackupsListed { target, listing: Arc::new(TargetListing::new(requested_at, names)) }
-}),
-ControlEffect::Notify(target) => {
+                self.spawn(|steps| async move {
+                    let comparing =
+                        tokio::task::spawn_blocking(move || evidence::compare(&host.local_tables(), &seen));
+                    if let Ok(claims) = comparing.await {
+                        steps.report(EffectEvent::EvidenceCompared(claims)).await;
+                    }
+                });
+            }
+            ControlEffect::ListBackups { target, location } => self.request(&self.queries, async move {
+                let listing = Arc::new(list_backups(&*host, &target, &location).await);
+                EffectEvent::BackupsListed { target, listing }
+            }),
+            ControlEffect::Notify(target) => {
                 self.spawn(|steps| async move {
                     let message = target.queue.first();
                     let result = webhook::send(&*host, &target, message).await;
@@ -224,4 +226,14 @@ ControlEffect::Notify(target) => {
         let steps = StepReporter { sender: self.sender.clone(), stored: stored.clone() };
         RunningEffect { task: self.of_term.spawn_until_stopped(run(steps)), stored }
     }
+}
+
+async fn list_backups(host: &dyn EffectHost, name: &str, location: &BackupLocation) -> TargetListing {
+    let requested_at = host.now();
+    let listed = async { BackupStorage::open(host, location).await?.list("").await }.await;
+    if let Err(error) = &listed {
+        warn!(name, error = %Report(error), "cannot list the backups of a target");
+    }
+    let names = listed.ok().map(|backups| backups.into_iter().map(|(name, _)| name).collect());
+    TargetListing::new(requested_at, names)
 }

@@ -34,8 +34,8 @@ fn overview_shows_problems_nodes_and_services() {
         "worker4 Down for 40 s 4 tasks moved web.5 worker1 web.12 worker5",
         "No node 1 task Waiting for a suitable node worker.4 12 min",
         "web 12/12 1.4 → 1.5 3/12 5.2 2.2 GiB",
-        "backup Finished 3 – – – 0 48 d",
-        "worker 3/4 1.4 4.5 9.1 GiB – 0 48 d",
+        "backup Finished 3 – – – 0 – 48 d",
+        "worker 3/4 1.4 4.5 9.1 GiB – 0 – 48 d",
     ];
     for expected in expected {
         assert!(text.contains(expected), "'{expected}' is missing in {text}");

@@ -22,6 +22,7 @@ pub struct Doubt {
 pub enum Claim {
     TasksWork(ServiceId),
     ClientsSucceed(ServiceId),
+    RoutesAreOpen(ServiceId),
     NodeResponds(NodeId),
     BackupExists(VolumeCopyId),
     StandbyIsRecent(VolumeCopyId),
@@ -42,6 +43,14 @@ pub enum DoubtReason {
         route: String,
     },
     RefusedConnections,
+    /// The route is closed, or only serves HTTPS and has no certificate.
+    UnusableRoute {
+        route: String,
+    },
+    /// The first tasks of a service run, but have not opened this port yet.
+    SlowStart {
+        port: u16,
+    },
     NoReports,
     /// `from` is an example if several nodes report a fault.
     BrokenPath {

@@ -95,6 +95,7 @@ pub fn samples() -> Vec<(&'static str, Value, AccessRole)> {
         ("DELETE swarm/x/notifications/json",      none.clone(),                                       Admin),
         ("POST swarm/x/http",                      json!({"HttpPort": 8000}),                          Admin),
         ("POST swarm/x/entry",                     json!({"Addresses": "192.0.2.9"}),                  Admin),
+        ("POST swarm/x/problems/known",            json!({"Selector": "few-managers", "Known": true}), Admin),
         ("POST swarm/x/reboot",                    json!({"Nodes": ["host-3"]}),                       Admin),
         ("DELETE swarm/x/reboot",                  none.clone(),                                       Admin),
         ("POST swarm/x/rotate-data-keys",          none.clone(),                                       Admin),

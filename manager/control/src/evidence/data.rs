@@ -8,6 +8,7 @@ use std::time::Duration;
 use model::object::VolumeCopy;
 use model::object::backup_name::BackupName;
 use model::object::doubt::DoubtReason;
+use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use model::time::Timestamp;
 use store::Tables;
 
@@ -48,7 +49,7 @@ pub(super) fn expected_target<'a>(tables: &Tables, copy: &'a VolumeCopy) -> Opti
 pub(super) fn backup(tables: &Tables, copy: &VolumeCopy, seen: &Observations) -> Option<DoubtReason> {
     let target = expected_target(tables, copy)?.clone();
     if backup::target(tables, &target).is_err() {
-        return Some(DoubtReason::UnreadableTarget { target });
+        return Some(DoubtReason::MissingBackup { target });
     }
     let listing = seen.listings.get(&target)?;
     let Some(backups) = &listing.backups else { return Some(DoubtReason::UnreadableTarget { target }) };
@@ -63,9 +64,12 @@ pub(super) fn lacks_standby(tables: &Tables, copy: &VolumeCopy, now: Timestamp) 
     let standbys = tables.copies_of(&copy.data).filter(|other| {
         other.is_standby && other.history() == copy.history() && tables.nodes.get(other.node).is_some()
     });
+    let transfer = tables
+        .job_of(copy)
+        .filter(|job| job.kind == VolumeJobKind::Standby && job.phase == VolumeJobPhase::Done);
     // Without a standby copy, the first transfer is due a minute after the volume has arrived on its node.
     let due_at = match standbys.filter_map(|standby| standby.copied_at).max() {
-        Some(copied_at) => copied_at.plus(interval),
+        Some(copied_at) => transfer.map_or(copied_at, |job| job.since.max(copied_at)).plus(interval),
         None => copy.meta.updated_at.plus(COPY_DELAY_MAX),
     };
     // Other volumes of the node can have their turn first.

@@ -16,6 +16,7 @@ pub(crate) mod topic;
 
 use std::collections::BTreeMap;
 
+use model::engine_api::http::{HttpRouteState, HttpRouteStatus};
 use model::object::doubt::{Claim, DoubtReason};
 use model::object::{NodeAvailability, NodeState};
 use model::time::{Monotonic, Timestamp};
@@ -45,6 +46,7 @@ pub fn compare(tables: &Tables, seen: &Observations) -> UnconfirmedClaims {
             .extend(tasks::doubt(tables, service, seen).map(|reason| (Claim::TasksWork(service.id), reason)));
     }
     claims.extend(of_clients(tables, seen));
+    claims.extend(of_routes(tables, seen.wall));
     claims.extend(of_nodes(tables, seen));
     for copy in tables.volume_copies.iter().filter(|copy| !copy.is_outdated) {
         claims.extend(data::backup(tables, copy, seen).map(|reason| (Claim::BackupExists(copy.id), reason)));
@@ -53,6 +55,30 @@ pub fn compare(tables: &Tables, seen: &Observations) -> UnconfirmedClaims {
         }
     }
     claims
+}
+
+fn of_routes(tables: &Tables, now: Timestamp) -> UnconfirmedClaims {
+    if !tables.services.iter().any(|service| domains::is_routed(tables, service)) {
+        return UnconfirmedClaims::new();
+    }
+    let status = domains::status(tables, now);
+    // A proxy in front of the cluster can have the certificates.
+    let lacks_certificate = |route: &HttpRouteStatus| {
+        route.schemes == "https" && route.expires_at.is_empty() && status.trusted_proxies.is_empty()
+    };
+    let unusable = status
+        .routes
+        .iter()
+        .filter(|route| route.state == HttpRouteState::Closed || lacks_certificate(route));
+    let claim = |route: &HttpRouteStatus| {
+        let reason = DoubtReason::UnusableRoute { route: route_name(&route.host, &route.path) };
+        Some((Claim::RoutesAreOpen(tables.service_by_name(&route.service)?.id), reason))
+    };
+    unusable.filter_map(claim).collect()
+}
+
+fn route_name(host: &str, path: &str) -> String {
+    format!("{host}{}", path.trim_end_matches('/'))
 }
 
 fn of_clients(tables: &Tables, seen: &Observations) -> UnconfirmedClaims {
@@ -64,14 +90,16 @@ fn of_clients(tables: &Tables, seen: &Observations) -> UnconfirmedClaims {
     if seen.reports.routes.is_empty() {
         return claims;
     }
-    for route in domains::table(tables).routes {
+    for route in domains::granted_routes(tables) {
         let Some(requests) = seen.reports.routes.get(&route.key()) else { continue };
         // A service that a user has scaled to zero is meant to fail.
         let is_stopped = tables.tasks_of_service(route.service).all(|task| !task.should_run());
-        // Errors from before the present tasks have started say nothing about these tasks.
-        let age_max = seen.wall.since(tasks::serving_since(tables, route.service).unwrap_or_default());
+        // Errors only count if they are newer than the present tasks and the present spec.
+        let changed_at = tables.services.get(route.service).map(|service| service.current.at);
+        let age_max =
+            seen.wall.since(tasks::serving_since(tables, route.service).max(changed_at).unwrap_or_default());
         if !is_stopped && requests.is_failing(age_max, seen.now) {
-            let name = format!("{}{}", route.host, route.path.trim_end_matches('/'));
+            let name = route_name(&route.host, &route.path);
             claims.insert(Claim::ClientsSucceed(route.service), DoubtReason::FailedRequests { route: name });
         }
     }

@@ -15,11 +15,15 @@ use crate::services::problems::advice::{self, command};
 use crate::services::problems::causes::{problem, with_task};
 use crate::volumes::problems::backups;
 
+/// The kind of a problem that causes no notification. If clients suffer, their failures are a problem of their own.
+pub(crate) const SLOW_START: &str = "slow-start";
+
 /// `causes` are the problems that the rules of the other topics have found.
 pub(crate) fn unexplained(tables: &Tables, causes: &[Problem]) -> Vec<Problem> {
     let with_cause: BTreeSet<&str> =
         causes.iter().filter(|cause| concerns_tasks(cause)).map(|cause| &*cause.object.id).collect();
-    let with_doubt: BTreeSet<Claim> = tables.doubts.iter().map(|doubt| doubt.claim).collect();
+    let errors = tables.doubts.iter().filter(|doubt| !matches!(doubt.reason, DoubtReason::SlowStart { .. }));
+    let with_doubt: BTreeSet<Claim> = errors.map(|doubt| doubt.claim).collect();
     let is_explained = |doubt: &Doubt, found: &Problem| match (doubt.claim, &doubt.reason) {
         (Claim::ClientsSucceed(service), _) => with_doubt.contains(&Claim::TasksWork(service)),
         (
@@ -39,7 +43,7 @@ fn concerns_tasks(cause: &Problem) -> bool {
 /// Returns `None` if the object is not in the tables, or if the tables show that the doubt is outdated.
 pub(crate) fn describe(tables: &Tables, doubt: &Doubt) -> Option<Problem> {
     match doubt.claim {
-        Claim::TasksWork(id) | Claim::ClientsSucceed(id) => {
+        Claim::TasksWork(id) | Claim::ClientsSucceed(id) | Claim::RoutesAreOpen(id) => {
             of_service(tables, tables.services.get(id).filter(|service| !service.removed)?, doubt)
         }
         Claim::NodeResponds(id) => of_node(tables, tables.nodes.get(id)?, doubt),
@@ -78,9 +82,22 @@ fn of_service(tables: &Tables, service: &Service, doubt: &Doubt) -> Option<Probl
             effect: "Clients get a status of 500 or more, or no response.".into(),
             ..error("requests-failing")
         }),
+        DoubtReason::SlowStart { port } => Some(Problem {
+            severity: ProblemSeverity::Warning,
+            summary: format!("no task listens on port {port} yet"),
+            effect: "The program may still be starting, use another port, or listen only on 127.0.0.1."
+                .into(),
+            ..error(SLOW_START)
+        }),
+        DoubtReason::UnusableRoute { route } => Some(Problem {
+            summary: format!("its route {route} is closed or has no certificate"),
+            effect: "Clients cannot use the route. The command shows the reason.".into(),
+            command: command("Inspect", "swarm http ls".into()),
+            ..error("route-unusable")
+        }),
         DoubtReason::RefusedConnections => Some(Problem {
-            summary: "its tasks refuse all connections".into(),
-            effect: "The program does not listen on the port that its clients use.".into(),
+            summary: "its tasks have refused all recent connections".into(),
+            effect: "Either the program has closed its port, or its clients use a wrong port.".into(),
             ..error("connections-refused")
         }),
         _ => None,

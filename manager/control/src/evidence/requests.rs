@@ -3,6 +3,7 @@
 //! Requests are judged in rounds, which last longer for a quiet route. Several rounds in a row must fail, so that one burst of
 //! errors raises no alarm.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::time::Monotonic;
@@ -14,6 +15,8 @@ const ROUND_REQUESTS_MIN: u32 = 4;
 const FAILED_ROUNDS_MIN: u32 = 3;
 /// A route without any error in this time no longer counts as failing.
 const ERROR_MEMORY: Duration = Duration::from_secs(300);
+/// How long the success of a client excuses the errors of a single other client.
+const SUCCESS_MEMORY: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct RouteRequests {
@@ -24,6 +27,8 @@ pub(super) struct RouteRequests {
     /// Start of the last round that has failed.
     failed_round_at: Monotonic,
     last_error_at: Monotonic,
+    /// The clients whose last reported requests have mostly succeeded, with the time of this report.
+    satisfied: BTreeMap<u8, Monotonic>,
 }
 
 impl RouteRequests {
@@ -34,13 +39,20 @@ impl RouteRequests {
             if count.failed > 0 {
                 self.last_error_at = now;
             }
+            if count.good > count.failed {
+                self.satisfied.insert(*client, now);
+            } else {
+                self.satisfied.remove(client);
+            }
         }
         let began_at = *self.round_began_at.get_or_insert(now);
         let all = self.round.values().fold(RequestCount::default(), RequestCount::plus);
         if now.since(began_at) < ROUND_TIME_MIN || all.good.saturating_add(all.failed) < ROUND_REQUESTS_MIN {
             return;
         }
-        if all.failed > all.good && !others_succeed(&self.round) {
+        self.satisfied.retain(|_, at| now.since(*at) < SUCCESS_MEMORY);
+        let is_excused = self.round.len() == 1 && !self.satisfied.is_empty() || others_succeed(&self.round);
+        if all.failed > all.good && !is_excused {
             self.failed_rounds = self.failed_rounds.saturating_add(1);
             self.failed_round_at = began_at;
         } else {

@@ -16,8 +16,6 @@ use crate::services::start::eligibility::may_run_global_task;
 
 /// How long a deployment may take to start a task if no client suffers. The node may have to pull a large image.
 const START_TIME_MAX: Duration = Duration::from_secs(600);
-/// How long the only tasks of a service may run without being ready or listening.
-const WARM_UP_TIME_MAX: Duration = Duration::from_secs(20);
 
 pub(super) fn doubt(tables: &Tables, service: &Service, seen: &Observations) -> Option<DoubtReason> {
     let wanted = wanted_tasks(tables, service);
@@ -51,11 +49,15 @@ pub(super) fn doubt(tables: &Tables, service: &Service, seen: &Observations) -> 
 
     let unready = tables.tasks_of_service(service.id).filter(|task| task.should_run() && !task.is_serving());
     let mut new_tasks = unready.map(|task| &**task).chain(symptoms.iter().map(|(task, _)| *task));
-    let warm_up = if others_work { START_TIME_MAX } else { WARM_UP_TIME_MAX };
-    let is_deploying = new_tasks.any(|task| is_starting(task, warm_up, seen.wall))
+    let is_deploying = new_tasks.any(|task| is_starting(task, seen.wall))
         || service.waiting.is_some() && seen.wall.since(service.current.at) < START_TIME_MAX;
     if is_deploying && (others_work || has_no_waiting_clients(tables, service)) {
-        return None;
+        return match symptoms.first() {
+            Some((_, TaskSymptom::PortUnopened(port))) if !others_work => {
+                Some(DoubtReason::SlowStart { port: *port })
+            }
+            _ => None,
+        };
     }
     Some(symptoms.first().map_or(DoubtReason::MissingTasks, describe))
 }
@@ -67,9 +69,11 @@ pub(super) fn wanted_tasks(tables: &Tables, service: &Service) -> usize {
         ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => 0,
         ServiceMode::Replicated { replicas } => replicas as usize,
         ServiceMode::Global => {
+            // The members of a group run wherever its main service runs.
+            let spec = tables.main_service(service.spec()).map_or(service.spec(), |main| main.spec());
             let active =
                 tables.nodes.iter().filter(|node| node.spec.availability == NodeAvailability::Active);
-            active.filter(|node| may_run_global_task(node, service.spec())).count().max(1)
+            active.filter(|node| may_run_global_task(node, spec)).count().max(1)
         }
     }
 }
@@ -98,9 +102,9 @@ fn finished_slots(tables: &Tables, service: &Service) -> usize {
 }
 
 /// Returns `true` for the first attempt to start a task, as long as no step has failed.
-fn is_starting(task: &Task, warm_up: Duration, now: Timestamp) -> bool {
+fn is_starting(task: &Task, now: Timestamp) -> bool {
     let is_on_its_way = match task.status.state {
-        TaskState::Running => now.since(task.state_since()) < warm_up,
+        TaskState::Running => true,
         state => !state.is_final() && task.status.error.is_empty(),
     };
     is_on_its_way && task.restarts.is_none() && now.since(task.meta.created_at) < START_TIME_MAX

@@ -133,10 +133,32 @@ fn service_without_confirmed_tasks_is_named_within_a_minute() {
         (2, "running failed",     60,  MISSING),
         (2, "running paused",     60,  "web/task-paused"),
         (2, "closed starting",    60,  "web/task-not-listening"),
-        (1, "unopened",           60,  "web/task-not-listening"),
+        (1, "shutdown unopened",  60,  "web/task-not-listening"),
+        (1, "unopened",           60,  "web/slow-start"),
+        (1, "unopened",           700, "web/task-not-listening"),
     ];
     for (replicas, tasks, seconds, expected) in cases {
         assert_eq!(Scene::new(replicas, tasks).lead(seconds), expected, "{tasks} after {seconds} s");
+    }
+}
+
+#[test]
+fn closed_route_and_route_without_a_certificate_are_named() {
+    for (labels, expected) in [
+        ("tls=off", ""),
+        ("tls=secret:missing", "web/route-unusable"),
+        ("tls=off auth=secret:missing", "web/route-unusable"),
+    ] {
+        let mut scene = Scene::new(1, "running");
+        let labels = labels.split(' ').chain(["host=app.test"]).filter_map(|label| label.split_once('='));
+        let labels: BTreeMap<String, String> =
+            labels.map(|(key, value)| (format!("swarm.http.{key}"), value.into())).collect();
+        let spec = ServiceSpec {
+            labels: labels.into(),
+            ..ServiceSpec::clone(scene.view.tables.services.get(ServiceId(1)).unwrap().spec())
+        };
+        scene.view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, NOW))));
+        assert_eq!(scene.lead(60), expected);
     }
 }
 
@@ -204,7 +226,7 @@ fn last_backup_and_standby_copy_must_exist() {
         });
         scene.view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, NOW))));
         let mut copy = VolumeCopy::new(VolumeCopyId(1), LocalData::Volume("data".into()), NodeId(1));
-        copy.users.insert("web".into(), Default::default());
+        copy.users.insert("web".into(), [1].into());
         copy.backups.last_at = Some(ago(100));
         copy.backups.last_target = Some("default".into());
         scene.view.tables.set(copy.id, Some(Arc::new(copy)));
@@ -235,5 +257,16 @@ fn route_fails_if_most_requests_fail_for_some_time() {
         (0..reports).for_each(|report| requests.add(&counts, at(report)));
         assert_eq!(requests.is_failing(Duration::MAX, at(reports)), expected, "{clients:?} {reports}");
         assert!(!requests.is_failing(Duration::ZERO, at(reports)), "the errors precede the tasks");
+    }
+}
+
+#[test]
+fn rare_successes_excuse_one_failing_client() {
+    let mut requests = RouteRequests::default();
+    for report in 0..100_u64 {
+        let now = Monotonic(Duration::from_secs(report * 5));
+        let visitor = report.is_multiple_of(12).then_some((1, RequestCount { good: 1, failed: 0 }));
+        requests.add(&[(0, RequestCount { good: 0, failed: 5 })].into_iter().chain(visitor).collect(), now);
+        assert!(!requests.is_failing(Duration::MAX, now));
     }
 }

@@ -156,7 +156,12 @@ impl EvidenceControl {
             Claim::ClientsSucceed(_) | Claim::BackupExists(_) => {
                 now.since(self.began_at) < TAKEOVER_TIME || self.unconfirmed.contains_key(&stored.claim)
             }
-            Claim::TasksWork(_) | Claim::NodeResponds(_) | Claim::StandbyIsRecent(_) => false,
+            // Crash loops and lossy paths would otherwise cause writes all the time.
+            Claim::TasksWork(_) | Claim::NodeResponds(_) => {
+                matches!(stored.reason, DoubtReason::MissingTasks | DoubtReason::BrokenPath { .. })
+                    && self.unconfirmed.contains_key(&stored.claim)
+            }
+            Claim::RoutesAreOpen(_) | Claim::StandbyIsRecent(_) => false,
         }
     }
 
@@ -191,7 +196,7 @@ impl EvidenceControl {
 fn patience(reason: &DoubtReason) -> Duration {
     use DoubtReason::*;
     Duration::from_secs(match reason {
-        MissingTasks | RefusedConnections => 40,
+        MissingTasks | RefusedConnections | UnusableRoute { .. } | SlowStart { .. } => 40,
         NoReports | UnreadableTarget { .. } => 30,
         Symptom { .. } => 25,
         BrokenPath { .. } => 15,

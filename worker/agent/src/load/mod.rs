@@ -121,8 +121,13 @@ impl LoadMeter {
         now: Monotonic,
     ) -> LoadReport {
         processes.truncate(LOAD_REPORT_TASKS_MAX);
+        let new_traffic = |task| {
+            let [counted, before] = [&traffic, &self.before.traffic]
+                .map(|traffic| traffic.tasks.get(&task).copied().unwrap_or_default());
+            counted.since(&before)
+        };
         let evidence = NodeEvidence {
-            symptoms: self.symptoms.find(&processes, &self.hierarchies),
+            symptoms: self.symptoms.find(&processes, new_traffic, &self.hierarchies),
             ..NodeEvidence::default()
         };
         let passed = now.since(self.before.at);
@@ -133,9 +138,7 @@ impl LoadMeter {
         for process in processes {
             let task = process.task;
             let usage = self.usage(&process, &mut all);
-            let [counted, before] = [&traffic, &self.before.traffic]
-                .map(|traffic| traffic.tasks.get(&task).copied().unwrap_or_default());
-            let new = counted.since(&before);
+            let new = new_traffic(task);
             of_all_tasks.add(&new);
             tasks.push((task, load_sample(self.before.tasks.get(&task), &usage, &new, passed)));
             usages.insert(task, usage);

@@ -28,6 +28,8 @@ pub(super) async fn follow(inner: Arc<MeshState>) {
     // Each node begins after its own ID, so that the probes of all nodes are spread evenly.
     let mut turn = inner.node;
     for round in 1_u64.. {
+        // A single node needs no timer.
+        let _ = inner.nodes.subscribe().wait_for(|known| !known.addresses.is_empty()).await;
         sleep(ROUND_PAUSE).await;
         let mut others = inner.nodes.borrow().addresses.clone();
         others.retain(|node, address| *node != inner.node && address.is_alive);

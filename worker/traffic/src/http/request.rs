@@ -87,7 +87,8 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
     } else if let Some(rejection) = check(client, served, &head, origin, content.size_hint().lower()).await {
         (rejection, None)
     } else {
-        let result = inner.http.results.begin(route, origin.address, arrived);
+        let result =
+            inner.http.results.begin(route, origin.address, content.is_end_stream().then_some(arrived));
         let forwarded = forward(client, route, (head, content), &target, origin).await;
         result.end(forwarded.as_ref().map_or_else(|status| *status, |(response, _)| response.status()));
         forwarded

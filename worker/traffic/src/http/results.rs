@@ -23,13 +23,19 @@ pub struct PendingResult<'a> {
     results: &'a RouteResults,
     route: u64,
     client: IpAddr,
-    arrived: Instant,
+    /// `None` for a request with a body, whose client can cause the delay itself.
+    waits_since: Option<Instant>,
     status: Option<StatusCode>,
 }
 
 impl RouteResults {
-    pub fn begin(&self, route: &HttpRoute, client: IpAddr, arrived: Instant) -> PendingResult<'_> {
-        PendingResult { results: self, route: route.key(), client, arrived, status: None }
+    pub fn begin(
+        &self,
+        route: &HttpRoute,
+        client: IpAddr,
+        waits_since: Option<Instant>,
+    ) -> PendingResult<'_> {
+        PendingResult { results: self, route: route.key(), client, waits_since, status: None }
     }
 
     pub fn take(&self) -> BTreeMap<u64, RequestsByClient> {
@@ -47,7 +53,7 @@ impl Drop for PendingResult<'_> {
     fn drop(&mut self) {
         let has_failed = match self.status {
             Some(status) => status.is_server_error(),
-            None if self.arrived.elapsed() >= CLIENT_PATIENCE_MIN => true,
+            None if self.waits_since.is_some_and(|since| since.elapsed() >= CLIENT_PATIENCE_MIN) => true,
             None => return,
         };
         let network = match client_network(self.client) {

@@ -213,6 +213,10 @@ async fn wait_for_recovery(client: &ApiClient, known: &[Problem]) -> anyhow::Res
 
 async fn errors(client: &ApiClient) -> anyhow::Result<Vec<Problem>> {
     let mut problems: Vec<Problem> = client.get_with_retries("/swarm/x/problems").await?;
+    // Any visitor can make requests fail, and must not be able to stop an upgrade.
+    problems.retain(|problem| {
+        !problem.known && !matches!(&*problem.kind, "requests-failing" | "connections-refused")
+    });
     problems.retain(|problem| problem.severity == ProblemSeverity::Error);
     Ok(problems)
 }

@@ -49,19 +49,20 @@ impl<'a> ServiceJudge<'a> {
         let doubts = self
             .doubts
             .get_or_insert_with(|| tables.doubts.iter().map(|doubt| (doubt.claim, &**doubt)).collect());
-        let doubt =
-            doubts.get(&Claim::TasksWork(service.id)).or(doubts.get(&Claim::ClientsSucceed(service.id)));
+        let claims = [Claim::TasksWork, Claim::ClientsSucceed, Claim::RoutesAreOpen];
+        let doubt = claims.iter().find_map(|claim| doubts.get(&claim(service.id)));
         if let Some(doubt) = doubt
             && let Some(problem) = evidence::problems::describe(tables, doubt)
         {
-            let is_partial = match doubt.reason {
-                DoubtReason::Symptom { others_work, .. } => others_work,
-                DoubtReason::MissingTasks => {
-                    tables.tasks_of_service(service.id).any(|task| task.is_serving())
+            let is_serving = || tables.tasks_of_service(service.id).any(|task| task.is_serving());
+            verdict.state = match doubt.reason {
+                DoubtReason::SlowStart { .. } => ServiceState::Starting,
+                DoubtReason::Symptom { others_work: true, .. } | DoubtReason::UnusableRoute { .. } => {
+                    ServiceState::Degraded
                 }
-                _ => false,
+                DoubtReason::MissingTasks if is_serving() => ServiceState::Degraded,
+                _ => ServiceState::Failing,
             };
-            verdict.state = if is_partial { ServiceState::Degraded } else { ServiceState::Failing };
             verdict.since.clone_from(&problem.since);
             verdict.causes.push(problem);
         }

@@ -79,11 +79,18 @@ pub(crate) fn failed_standby_copies(view: &ProblemView<'_>) -> Vec<Problem> {
         let VolumeJobPhase::Failed { reason } = &job.phase else { return None };
         let mut services = copy.users.keys().filter_map(|name| view.tables.service_by_name(name));
         let service = services.find(|service| copy_interval(service.spec(), &copy.data).is_some())?;
+        // Each attempt is a new job, so the problem is dated from the last good copy.
+        let copied_at = view.tables.copies_of(&copy.data).filter_map(|other| other.copied_at).max();
         Some(Problem {
             summary: format!("the standby copy of the {} was not updated: {reason}", copy.data),
             effect: format!("If {} is lost, the changes since the last update are lost.", copy.hostname),
             command: command("Inspect", "swarm volume ls".into()),
-            ..problem(service, "standby-failed", ProblemSeverity::Warning, job.since)
+            ..problem(
+                service,
+                "standby-failed",
+                ProblemSeverity::Warning,
+                copied_at.unwrap_or(copy.meta.created_at),
+            )
         })
     };
     view.tables.volume_copies.iter().filter_map(|copy| failure(copy)).collect()

@@ -55,7 +55,8 @@ async fn play(
     mut stream: tokio::io::DuplexStream,
     asked: Arc<Mutex<Vec<MeshRequest>>>,
 ) {
-    let request: MeshRequest = expect_message(&mut stream, 1024).await.unwrap();
+    // A probe of the path sends no request.
+    let Ok(request) = expect_message::<MeshRequest>(&mut stream, 1024).await else { return };
     let task = request.task;
     asked.lock().unwrap().push(request);
     match answer {
