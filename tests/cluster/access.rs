@@ -658,6 +658,7 @@ async fn worker_certificate_opens_only_streams_for_workers() {
                 | StreamKind::ImageTransfer
                 | StreamKind::VolumeTransfer
                 | StreamKind::Api
+                | StreamKind::WayBack
         );
         match read {
             Ok(Err(_)) => {}
