@@ -1,5 +1,5 @@
 //! Sends packets to the published ports from a network namespace of its own, which the firewall treats like another
-//! machine.
+//! machine. The packets seem to arrive on the interface of the default route, because many rules only apply to it.
 //!
 //! Rules before and after all firewalls record the packets that arrive and those that pass. The last rule drops them, so
 //! that no task sees a connection.
@@ -10,11 +10,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
+use anyhow::Context;
 use model::object::NodeId;
 use model::object::ports::PortProtocol;
 use nix::sched::{CloneFlags, setns, unshare};
 use serde_json::Value;
 use tokio::process::Command;
+use tracing::debug;
 use traffic::table::PublishedPort;
 
 use super::in_own_thread;
@@ -32,6 +34,8 @@ pub struct PortProbe {
     /// Name of the node's end of the link, and of the table with the rules.
     name: String,
     node_address: Ipv4Addr,
+    /// Source address of the packets.
+    probe_address: Ipv4Addr,
 }
 
 impl PortProbe {
@@ -59,7 +63,10 @@ impl PortProbe {
             &format!("address add {other}/30 dev probe\nlink set probe up\nroute add default via {own}"),
         )
         .await?;
-        Ok(Self { namespace, name, node_address: own })
+        if let Err(error) = redirect_to_default_interface(&name).await {
+            debug!(error = format!("{error:#}"), "firewall rules for single interfaces are not checked");
+        }
+        Ok(Self { namespace, name, node_address: own, probe_address: other })
     }
 
     /// Returns the ports whose packets have arrived at this node, but have not passed its firewalls.
@@ -68,8 +75,22 @@ impl PortProbe {
         address: IpAddr,
         ports: &BTreeSet<PublishedPort>,
     ) -> anyhow::Result<Vec<PublishedPort>> {
+        if let Some(closed) = self.check(address, ports).await? {
+            return Ok(closed);
+        }
+        // With a strict `rp_filter`, the kernel drops the redirected packets before any firewall sees them.
+        tc(&format!("qdisc delete dev {} ingress", self.name)).await?;
+        Ok(self.check(address, ports).await?.unwrap_or_default())
+    }
+
+    /// Returns `None` if no packet has arrived.
+    async fn check(
+        &self,
+        address: IpAddr,
+        ports: &BTreeSet<PublishedPort>,
+    ) -> anyhow::Result<Option<Vec<PublishedPort>>> {
         let name = &self.name;
-        nft::apply(&rules(name)).await?;
+        nft::apply(&rules(name, self.probe_address)).await?;
         let listed = async {
             self.send(address, ports).await?;
             tokio::time::sleep(DELIVERY_TIME).await;
@@ -85,11 +106,9 @@ impl PortProbe {
             set.and_then(|set| set["elem"].as_array())
                 .is_some_and(|elements| elements.contains(&port.port.into()))
         };
-        Ok(ports
-            .iter()
-            .filter(|port| contains("arrived", port) && !contains("passed", port))
-            .copied()
-            .collect())
+        let arrived: Vec<_> = ports.iter().filter(|port| contains("arrived", port)).copied().collect();
+        let closed = arrived.iter().filter(|port| !contains("passed", port)).copied();
+        Ok((!arrived.is_empty()).then(|| closed.collect()))
     }
 
     async fn send(&self, address: IpAddr, ports: &BTreeSet<PublishedPort>) -> std::io::Result<()> {
@@ -120,14 +139,30 @@ async fn ip(mut command: Command, commands: &str) -> anyhow::Result<()> {
     program::run(command.args(["-batch", "-"]), "iproute2", &format!("{commands}\n")).await.map(drop)
 }
 
-fn rules(name: &str) -> String {
+async fn tc(commands: &str) -> anyhow::Result<()> {
+    ip(Command::new("tc"), commands).await
+}
+
+async fn redirect_to_default_interface(link: &str) -> anyhow::Result<()> {
+    let mut list = Command::new("ip");
+    list.args(["-json", "-4", "route", "show", "default"]);
+    let routes: Value = serde_json::from_str(&program::run(&mut list, "iproute2", "").await?)?;
+    let interface = routes[0]["dev"].as_str().context("the node has no default route")?;
+    tc(&format!(
+        "qdisc add dev {link} ingress\n\
+         filter add dev {link} ingress protocol ip u32 match u32 0 0 action mirred ingress redirect dev {interface}"
+    ))
+    .await
+}
+
+fn rules(name: &str, source: Ipv4Addr) -> String {
     let stage = |stage: &str, priority: i32, verdict: &str| {
         format!(
             "set {stage}_tcp {{ type inet_service; flags dynamic; }}
 set {stage}_udp {{ type inet_service; flags dynamic; }}
 chain {stage} {{ type filter hook input priority {priority};
-iifname \"{name}\" add @{stage}_tcp {{ tcp dport }} {verdict}
-iifname \"{name}\" add @{stage}_udp {{ udp dport }} {verdict}
+ip saddr {source} add @{stage}_tcp {{ tcp dport }} {verdict}
+ip saddr {source} add @{stage}_udp {{ udp dport }} {verdict}
 }}
 "
         )
@@ -159,5 +194,27 @@ mod tests {
         );
         nft::apply(&nft::delete_table("inet", "other")).await.unwrap();
         assert_eq!(probe.closed_ports(any, &ports).await.unwrap(), []);
+    }
+
+    #[tokio::test]
+    #[ignore = "needs root"]
+    async fn rules_for_the_interface_of_the_default_route_apply() {
+        unshare(CloneFlags::CLONE_NEWNET).expect("root can create a network namespace");
+        let uplink = "link add eth0 type veth peer name router\nlink set router up\nlink set eth0 up
+            address add 192.0.2.2/24 dev eth0\nroute add default via 192.0.2.1";
+        ip(Command::new("ip"), uplink).await.unwrap();
+        let firewall = "table inet other { chain input { type filter hook input priority 0;
+            iifname eth0 tcp dport 80 drop; iifname != eth0 tcp dport 81 drop; }; }";
+        nft::apply(firewall).await.unwrap();
+        let port = |port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None };
+        let ports = [80, 81].map(port).into();
+        let probe = PortProbe::create(NodeId(1)).await.unwrap();
+        for (rp_filter, closed) in [("2", 80), ("1", 81)] {
+            for interface in ["all", "eth0"] {
+                std::fs::write(format!("/proc/sys/net/ipv4/conf/{interface}/rp_filter"), rp_filter).unwrap();
+            }
+            let found = probe.closed_ports(Ipv4Addr::UNSPECIFIED.into(), &ports).await.unwrap();
+            assert_eq!(found, [port(closed)], "rp_filter {rp_filter}");
+        }
     }
 }
