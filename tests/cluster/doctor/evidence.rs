@@ -6,6 +6,8 @@ use std::time::Duration;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::services::TestRuntime;
+use serde_json::json;
+use tokio::net::TcpStream;
 
 use super::doctor;
 
@@ -33,4 +35,21 @@ async fn stopped_program_is_reported_by_all_managers_until_it_is_marked_as_known
     assert!(run(&["doctor", "--all"]).await.stdout.contains("KNOWN: service stopped"));
     assert_eq!(run(&["doctor", "--forget", "stopped"]).await.code, Some(0));
     assert!(doctor(&cluster, 1).await.contains_key(&expected));
+}
+
+#[tokio::test]
+async fn port_that_refuses_all_clients_is_reported() {
+    const PORT: u16 = 28_096;
+    let cluster = TestCluster::with_slow_failure_detection(1, options(1, 0)).await.unwrap();
+    let ports = json!({ "Ports": [{ "Protocol": "tcp", "TargetPort": PORT + 1, "PublishedPort": PORT }] });
+    let service = TestRuntime::Process.service("deaf", 1).with("EndpointSpec", ports);
+    cluster.client(0).create_service(&service).await.unwrap();
+
+    let expected = ("deaf".to_owned(), "connections-refused".to_owned());
+    let reported = cluster.wait_until("the port is reported", Duration::from_secs(60) + SOON, async || {
+        let _ = TcpStream::connect((cluster.nodes[0].addr().ip(), PORT)).await; // the node may not listen yet
+        let found = doctor(&cluster, 0).await;
+        if found.keys().eq([&expected]) { Ok(()) } else { Err(format!("{found:#?}")) }
+    });
+    reported.await.unwrap();
 }

@@ -202,7 +202,8 @@ async fn answer(inner: Arc<TrafficState>, mut stream: TransportStream) {
         }
         TrafficRequest::Traffic => {
             let exclusions = inner.balancer.lock().failing.exclusions();
-            let mut traffic = MeshTraffic { exclusions, ..MeshTraffic::default() };
+            let refusing = inner.refusals.lasting(Instant::now());
+            let mut traffic = MeshTraffic { exclusions, refusing, ..MeshTraffic::default() };
             inner.stats.arrived.add_to(&mut traffic);
             inner.stats.served.add_to(&mut traffic);
             respond(stream, &traffic).await;

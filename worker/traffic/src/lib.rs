@@ -19,7 +19,7 @@
 //! - `socket_table`, `conntrack`, `bridges`: query the kernel. `marks`, `caller`: sockets and addresses for kernel rules.
 //! - `dns`: the DNS server for tasks. `names`: resolves service names. `resolver`: sends DNS queries to servers in the cluster.
 //! - `shares`: divides the sockets among services and clients. `stats`: counts connections and bytes.
-//!   `load`: the numbers for the load reports.
+//!   `load`: the numbers for the load reports. `refusals`: ports on which all connections fail.
 //!
 //! The task's node accepts or refuses a connection before any data is sent. A node with outdated information therefore
 //! only has to try another task.
@@ -53,6 +53,7 @@ pub mod names;
 pub mod orders;
 pub mod process;
 mod proxy;
+mod refusals;
 mod resolver;
 mod serve;
 mod shares;
@@ -134,6 +135,7 @@ struct TrafficState {
     gates: TaskGates,
     shares: SocketBudget,
     stats: MeshStats,
+    refusals: refusals::PortRefusals,
     http: http::HttpServer,
     /// The file of the control socket. The process ends when this file is deleted.
     socket_file: OnceLock<File>,
@@ -179,6 +181,7 @@ pub async fn run(settings: TrafficSettings, daemon: UnixStream, tasks: Backgroun
         gates: TaskGates::default(),
         shares: SocketBudget::new(settings.sockets_max),
         stats: MeshStats::default(),
+        refusals: refusals::PortRefusals::default(),
         http: http::HttpServer::new(),
         socket_file: OnceLock::new(),
         retired_at: OnceLock::new(),

@@ -3,6 +3,7 @@
 //! Pure. `traffic::stats` counts them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use model::object::TaskId;
 use model::wire::load::TaskExclusion;
@@ -15,6 +16,16 @@ pub struct MeshTraffic {
     pub failures: u64,
     #[serde(default)]
     pub exclusions: Vec<TaskExclusion>,
+    /// Only contains tasks of this node.
+    pub refusing: BTreeMap<TaskId, Vec<RefusingPort>>,
+}
+
+/// A TCP port of a task on which all connections have failed for some time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusingPort {
+    pub port: u16,
+    /// Time since the last failure.
+    pub age: Duration,
 }
 
 /// Connections and bytes of a task, in total or in an interval.

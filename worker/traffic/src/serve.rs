@@ -179,7 +179,11 @@ async fn dial_tcp(
 ) -> Result<TcpStream, DialRefusal> {
     let owners = &inner.locations;
     let source = source_address(request, addresses);
-    let mut stream = task_port::connect_from(source, owners, request.task, addresses, request.target).await?;
+    let mut stream =
+        task_port::connect_from(source, owners, request.task, addresses, request.target)
+            .await
+            .inspect_err(|_| inner.refusals.record_failure(request.task, request.target, Instant::now()))?;
+    inner.refusals.record_success(request.task, request.target);
     let prepared = async {
         stream.set_nodelay(true)?;
         if let Some(version) = proxy {

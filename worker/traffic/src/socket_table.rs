@@ -3,6 +3,7 @@
 //! The kernel reports the sockets of a single port through netlink. On kernels without that interface, the tables in
 //! `/proc/net` are read instead. They list every connection and are therefore much slower.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::{IpAddr, SocketAddr};
@@ -179,23 +180,15 @@ fn read_tables(protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
         .collect()
 }
 
-/// Returns those of `ports` on which the network namespace of a process accepts TCP connections. A listener on a loopback
-/// address only counts `with_loopback`.
-pub fn open_ports(process: i64, ports: &[u16], with_loopback: bool) -> Vec<u16> {
-    let mut open = Vec::new();
+/// Returns the ports on which the network namespace of a process accepts TCP connections. A listener on a loopback address
+/// only counts `with_loopback`.
+pub fn open_ports(process: i64, with_loopback: bool) -> BTreeSet<u16> {
+    let mut open = BTreeSet::new();
     for name in ["tcp", "tcp6"] {
-        if open.len() == ports.len() {
-            break;
-        }
         let table = read_listeners(&format!("/proc/{process}/net/{name}")).unwrap_or_default();
-        for port in ports {
-            let sockets = listed(&table, PortProtocol::Tcp, *port);
-            if !open.contains(port)
-                && sockets.iter().any(|socket| with_loopback || !socket.address.is_loopback())
-            {
-                open.push(*port);
-            }
-        }
+        let sockets = with_ports(&table, PortProtocol::Tcp);
+        let reachable = sockets.filter(|(_, socket)| with_loopback || !socket.address.is_loopback());
+        open.extend(reachable.map(|(port, _)| port));
     }
     open
 }
@@ -215,19 +208,24 @@ fn read_table(path: &str) -> Option<String> {
 }
 
 fn listed(table: &str, protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
-    let socket = |line: &str| {
+    let sockets = with_ports(table, protocol).filter(|(found, _)| *found == port || port == 0);
+    sockets.map(|(_, socket)| socket).collect()
+}
+
+/// Parses a table from `/proc/net`. Returns each socket with its local port.
+fn with_ports(table: &str, protocol: PortProtocol) -> impl Iterator<Item = (u16, BoundSocket)> {
+    let socket = move |line: &str| {
         let mut fields = line.split_whitespace().skip(1);
         let local = fields.next()?;
         let _remote = fields.next()?;
         let state = fields.next()?;
         let (address, local_port) = local.rsplit_once(':')?;
         let is_bound = protocol != PortProtocol::Tcp || state == "0A";
-        let is_port = u16::from_str_radix(local_port, 16).ok()? == port || port == 0;
         // The fields between the state and the inode are: queues, timer, retransmissions, user and timeout.
-        let inode = fields.nth(5).filter(|_| is_bound && is_port)?.parse().ok()?;
-        Some(BoundSocket { address: ip(address)?, inode })
+        let inode = fields.nth(5).filter(|_| is_bound)?.parse().ok()?;
+        Some((u16::from_str_radix(local_port, 16).ok()?, BoundSocket { address: ip(address)?, inode }))
     };
-    table.lines().skip(1).filter_map(socket).collect()
+    table.lines().skip(1).filter_map(socket)
 }
 
 /// Parses an address in the format of `/proc/net/tcp`. Each group of four bytes is a hexadecimal number in the byte
@@ -265,7 +263,11 @@ mod tests {
         for (address, expected) in [("0.0.0.0:0", 1), ("127.0.0.1:0", 0)] {
             let listener = std::net::TcpListener::bind(address).unwrap();
             let port = listener.local_addr().unwrap().port();
-            assert_eq!(open_ports(std::process::id().into(), &[1, port], false).len(), expected, "{address}");
+            assert_eq!(
+                usize::from(open_ports(std::process::id().into(), false).contains(&port)),
+                expected,
+                "{address}"
+            );
         }
     }
 

@@ -36,6 +36,8 @@ document! {
         pub output: String,
         /// `true` if a user has marked the problem as known. It then causes no notification, and is only counted.
         pub known: bool,
+        /// `true` if the problem causes no notification, because it can be part of normal operation.
+        pub quiet: bool,
     }
 
     /// Body of `POST /swarm/x/problems/known`, which returns the problems that it has marked or unmarked.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DoubtId, NodeId, ObjectMeta, ServiceId, TaskId, VolumeCopyId};
 use crate::time::Timestamp;
-use crate::wire::evidence::{PathFault, TaskSymptom};
+use crate::wire::evidence::{PathFault, PortRefusal, TaskSymptom};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Doubt {
@@ -21,6 +21,8 @@ pub struct Doubt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Claim {
     TasksWork(ServiceId),
+    /// Only for a service with several tasks. The loss of the last task is a new problem, even if the others were known.
+    AnyTaskWorks(ServiceId),
     ClientsSucceed(ServiceId),
     RoutesAreOpen(ServiceId),
     NodeResponds(NodeId),
@@ -42,7 +44,7 @@ pub enum DoubtReason {
     FailedRequests {
         route: String,
     },
-    RefusedConnections,
+    RefusedConnections(PortRefusal),
     /// The route is closed, or only serves HTTPS and has no certificate.
     UnusableRoute {
         route: String,

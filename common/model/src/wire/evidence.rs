@@ -16,8 +16,9 @@ pub const CLIENT_GROUPS: u8 = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeEvidence {
-    /// The node has examined all of its running tasks, and lists those that cannot work.
+    /// The node has examined the tasks whose load it reports, and lists those that cannot work.
     pub symptoms: BTreeMap<TaskId, TaskSymptom>,
+    pub refusals: BTreeMap<TaskId, PortRefusal>,
     /// The HTTP requests since the last report, by `HttpRoute::key`.
     pub routes: BTreeMap<u64, RequestsByClient>,
     pub broken_paths: BTreeMap<NodeId, PathFault>,
@@ -34,6 +35,28 @@ pub enum TaskSymptom {
     PortClosed(u16),
     /// The task has not listened on this port yet.
     PortUnopened(u16),
+    /// The reports of its node do not contain the task. Only the leader sets this symptom.
+    Unconfirmed,
+}
+
+/// A TCP port of a task on which all connections have failed for some time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PortRefusal {
+    pub kind: RefusalKind,
+    pub port: u16,
+}
+
+/// What the sockets of the task show about a refusal, the least severe case first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum RefusalKind {
+    /// The task has never listened on the port, and has served clients on another port.
+    StrayClient,
+    /// The task has never listened on the port. It listens on another port, which no client has used.
+    WrongPort,
+    /// The task has never listened on the port, and listens on no other port.
+    NoPorts,
+    /// The task has listened on the port.
+    LostPort,
 }
 
 /// Why a probe from one node to another has failed, the least severe reason first.

@@ -67,10 +67,9 @@ pub(super) fn lacks_standby(tables: &Tables, copy: &VolumeCopy, now: Timestamp) 
     let transfer = tables
         .job_of(copy)
         .filter(|job| job.kind == VolumeJobKind::Standby && job.phase == VolumeJobPhase::Done);
-    // Without a standby copy, the first transfer is due a minute after the volume has arrived on its node.
     let due_at = match standbys.filter_map(|standby| standby.copied_at).max() {
         Some(copied_at) => transfer.map_or(copied_at, |job| job.since.max(copied_at)).plus(interval),
-        None => copy.meta.updated_at.plus(COPY_DELAY_MAX),
+        None => first_copy_begins_at(tables, copy),
     };
     // Other volumes of the node can have their turn first.
     let is_busy = || {
@@ -80,4 +79,12 @@ pub(super) fn lacks_standby(tables: &Tables, copy: &VolumeCopy, now: Timestamp) 
     };
     let delay = now.since(due_at);
     delay > COPY_DELAY_MAX && (delay > TRANSFER_TIME_MAX || !is_busy())
+}
+
+/// The first transfer is due a minute after the volume has arrived on its node, or after a service has requested the copy.
+fn first_copy_begins_at(tables: &Tables, copy: &VolumeCopy) -> Timestamp {
+    // Each backup changes the record of the volume, so frequent backups would postpone this time for ever.
+    let arrived_at = if copy.backups.last_at.is_some() { copy.meta.created_at } else { copy.meta.updated_at };
+    let services = copy.users.keys().filter_map(|name| tables.service_by_name(name));
+    services.map(|service| service.current.at).fold(arrived_at, Timestamp::max).plus(COPY_DELAY_MAX)
 }

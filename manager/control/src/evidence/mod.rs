@@ -14,17 +14,22 @@ mod tasks;
 mod tests;
 pub(crate) mod topic;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 use model::engine_api::http::{HttpRouteState, HttpRouteStatus};
 use model::object::doubt::{Claim, DoubtReason};
-use model::object::{NodeAvailability, NodeState};
+use model::object::{ManagedCertificate, NodeAvailability, NodeState};
 use model::time::{Monotonic, Timestamp};
 use store::Tables;
 
 pub use self::data::TargetListing;
 pub(crate) use self::reports::NodeReports;
 use crate::domains;
+
+/// How long the first order of a certificate may take, as long as it has not failed.
+const FIRST_ORDER_TIME_MAX: Duration = Duration::from_secs(300);
 
 pub type UnconfirmedClaims = BTreeMap<Claim, DoubtReason>;
 
@@ -33,7 +38,7 @@ pub type UnconfirmedClaims = BTreeMap<Claim, DoubtReason>;
 pub struct Observations {
     reports: NodeReports,
     /// The last list of each backup target, by the name of the target.
-    listings: BTreeMap<String, std::sync::Arc<TargetListing>>,
+    listings: BTreeMap<String, Arc<TargetListing>>,
     now: Monotonic,
     wall: Timestamp,
 }
@@ -42,10 +47,9 @@ pub struct Observations {
 pub fn compare(tables: &Tables, seen: &Observations) -> UnconfirmedClaims {
     let mut claims = UnconfirmedClaims::new();
     for service in tables.services.iter() {
-        claims
-            .extend(tasks::doubt(tables, service, seen).map(|reason| (Claim::TasksWork(service.id), reason)));
+        tasks::compare(tables, service, seen, &mut claims);
     }
-    claims.extend(of_clients(tables, seen));
+    claims.extend(of_requests(tables, seen));
     claims.extend(of_routes(tables, seen.wall));
     claims.extend(of_nodes(tables, seen));
     for copy in tables.volume_copies.iter().filter(|copy| !copy.is_outdated) {
@@ -62,9 +66,17 @@ fn of_routes(tables: &Tables, now: Timestamp) -> UnconfirmedClaims {
         return UnconfirmedClaims::new();
     }
     let status = domains::status(tables, now);
+    let is_first_order = |managed: &&Arc<ManagedCertificate>| {
+        managed.problem.is_empty() && now.since(managed.meta.created_at) < FIRST_ORDER_TIME_MAX
+    };
+    let ordered: BTreeSet<_> =
+        tables.certificates.iter().filter(is_first_order).map(|managed| &managed.domain).collect();
     // A proxy in front of the cluster can have the certificates.
     let lacks_certificate = |route: &HttpRouteStatus| {
-        route.schemes == "https" && route.expires_at.is_empty() && status.trusted_proxies.is_empty()
+        route.schemes == "https"
+            && route.expires_at.is_empty()
+            && status.trusted_proxies.is_empty()
+            && !ordered.contains(&route.host)
     };
     let unusable = status
         .routes
@@ -81,12 +93,8 @@ fn route_name(host: &str, path: &str) -> String {
     format!("{host}{}", path.trim_end_matches('/'))
 }
 
-fn of_clients(tables: &Tables, seen: &Observations) -> UnconfirmedClaims {
-    let refusing = seen.reports.refusing_services(seen.now).into_iter();
-    let mut claims: UnconfirmedClaims = refusing
-        .filter(|service| tasks::serving_since(tables, *service).is_some())
-        .map(|service| (Claim::ClientsSucceed(service), DoubtReason::RefusedConnections))
-        .collect();
+fn of_requests(tables: &Tables, seen: &Observations) -> UnconfirmedClaims {
+    let mut claims = UnconfirmedClaims::new();
     if seen.reports.routes.is_empty() {
         return claims;
     }

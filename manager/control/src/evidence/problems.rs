@@ -1,39 +1,53 @@
 //! Describes the stored doubts as problems. A doubt is omitted if a rule of another topic has found its cause.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use model::engine_api::problem::{Problem, ProblemSeverity};
 use model::object::doubt::{Claim, Doubt, DoubtReason};
 use model::object::node::{NodeProblemKind, is_safe_in_shell};
-use model::object::{Node, NodeState, Service, Task, VolumeCopy};
-use model::wire::evidence::{PathFault, TaskSymptom};
+use model::object::{Node, NodeState, Service, ServiceId, Task, VolumeCopy};
+use model::time::Timestamp;
+use model::wire::evidence::{PathFault, PortRefusal, RefusalKind, TaskSymptom};
 use store::Tables;
 
 use super::tasks::{serving, wanted_tasks};
 use crate::nodes::problems::{self as nodes, node_reference};
+use crate::problems::known::KnownMarks;
 use crate::services::problems::advice::{self, command};
 use crate::services::problems::causes::{problem, with_task};
 use crate::volumes::problems::backups;
 
-/// The kind of a problem that causes no notification. If clients suffer, their failures are a problem of their own.
-pub(crate) const SLOW_START: &str = "slow-start";
-
 /// `causes` are the problems that the rules of the other topics have found.
 pub(crate) fn unexplained(tables: &Tables, causes: &[Problem]) -> Vec<Problem> {
-    let with_cause: BTreeSet<&str> =
-        causes.iter().filter(|cause| concerns_tasks(cause)).map(|cause| &*cause.object.id).collect();
-    let errors = tables.doubts.iter().filter(|doubt| !matches!(doubt.reason, DoubtReason::SlowStart { .. }));
-    let with_doubt: BTreeSet<Claim> = errors.map(|doubt| doubt.claim).collect();
+    // A cause that a user has marked as known does not explain a doubt that began after the mark.
+    let marks = KnownMarks::of(tables);
+    let mut explained_until: BTreeMap<&str, Timestamp> = BTreeMap::new();
+    for cause in causes.iter().filter(|cause| concerns_tasks(cause)) {
+        let until = explained_until.entry(&cause.object.id).or_default();
+        *until = marks.marked_at(cause).unwrap_or(Timestamp(u64::MAX)).max(*until);
+    }
+    let doubts: BTreeMap<Claim, &DoubtReason> =
+        tables.doubts.iter().map(|doubt| (doubt.claim, &doubt.reason)).collect();
     let is_explained = |doubt: &Doubt, found: &Problem| match (doubt.claim, &doubt.reason) {
-        (Claim::ClientsSucceed(service), _) => with_doubt.contains(&Claim::TasksWork(service)),
+        (Claim::ClientsSucceed(service), _) => has_no_working_task(tables, service, &doubts),
+        (Claim::TasksWork(service), _) if doubts.contains_key(&Claim::AnyTaskWorks(service)) => true,
         (
             _,
             DoubtReason::MissingTasks | DoubtReason::Symptom { symptom: TaskSymptom::PortUnopened(_), .. },
-        ) => with_cause.contains(&*found.object.id),
+        ) => explained_until.get(&*found.object.id).is_some_and(|until| doubt.since <= *until),
         _ => false,
     };
-    let doubts = tables.doubts.iter();
-    doubts.filter_map(|doubt| describe(tables, doubt).filter(|found| !is_explained(doubt, found))).collect()
+    let stored = tables.doubts.iter();
+    stored.filter_map(|doubt| describe(tables, doubt).filter(|found| !is_explained(doubt, found))).collect()
+}
+
+/// Returns `true` if a stored doubt reports this as an error.
+fn has_no_working_task(tables: &Tables, service: ServiceId, doubts: &BTreeMap<Claim, &DoubtReason>) -> bool {
+    match doubts.get(&Claim::TasksWork(service)) {
+        Some(DoubtReason::Symptom { others_work, .. }) => !others_work,
+        Some(DoubtReason::MissingTasks) => serving(tables, service).next().is_none(),
+        _ => false,
+    }
 }
 
 fn concerns_tasks(cause: &Problem) -> bool {
@@ -43,7 +57,10 @@ fn concerns_tasks(cause: &Problem) -> bool {
 /// Returns `None` if the object is not in the tables, or if the tables show that the doubt is outdated.
 pub(crate) fn describe(tables: &Tables, doubt: &Doubt) -> Option<Problem> {
     match doubt.claim {
-        Claim::TasksWork(id) | Claim::ClientsSucceed(id) | Claim::RoutesAreOpen(id) => {
+        Claim::TasksWork(id)
+        | Claim::AnyTaskWorks(id)
+        | Claim::ClientsSucceed(id)
+        | Claim::RoutesAreOpen(id) => {
             of_service(tables, tables.services.get(id).filter(|service| !service.removed)?, doubt)
         }
         Claim::NodeResponds(id) => of_node(tables, tables.nodes.get(id)?, doubt),
@@ -87,7 +104,8 @@ fn of_service(tables: &Tables, service: &Service, doubt: &Doubt) -> Option<Probl
             summary: format!("no task listens on port {port} yet"),
             effect: "The program may still be starting, use another port, or listen only on 127.0.0.1."
                 .into(),
-            ..error(SLOW_START)
+            quiet: true,
+            ..error("slow-start")
         }),
         DoubtReason::UnusableRoute { route } => Some(Problem {
             summary: format!("its route {route} is closed or has no certificate"),
@@ -95,12 +113,34 @@ fn of_service(tables: &Tables, service: &Service, doubt: &Doubt) -> Option<Probl
             command: command("Inspect", "swarm http ls".into()),
             ..error("route-unusable")
         }),
-        DoubtReason::RefusedConnections => Some(Problem {
-            summary: "its tasks have refused all recent connections".into(),
-            effect: "Either the program has closed its port, or its clients use a wrong port.".into(),
-            ..error("connections-refused")
-        }),
+        DoubtReason::RefusedConnections(refusal) => {
+            Some(of_refusal(service, *refusal, error("connections-refused")))
+        }
         _ => None,
+    }
+}
+
+fn of_refusal(service: &Service, PortRefusal { kind, port }: PortRefusal, base: Problem) -> Problem {
+    match kind {
+        RefusalKind::LostPort => Problem {
+            summary: format!("a task no longer accepts connections on port {port}"),
+            effect: "Its server may have ended. With a health check, Swarm restarts such a task.".into(),
+            command: advice::update(service, "--force"),
+            ..base
+        },
+        RefusalKind::NoPorts => Problem {
+            summary: format!("its tasks refuse all connections to port {port}"),
+            effect: "The program may still be starting, or listen only on 127.0.0.1.".into(),
+            ..base
+        },
+        RefusalKind::WrongPort | RefusalKind::StrayClient => Problem {
+            kind: "wrong-port".into(),
+            severity: ProblemSeverity::Warning,
+            summary: format!("clients connect to port {port}, but its tasks listen on other ports"),
+            effect: "These connections fail. Correct the port of the clients or of the program.".into(),
+            quiet: kind == RefusalKind::StrayClient,
+            ..base
+        },
     }
 }
 
@@ -121,6 +161,9 @@ fn of_symptom(
     let (kind, state, effect, command) = match symptom {
         TaskSymptom::Paused => ("task-paused", "is paused".into(), "", unpause().unwrap_or(restart)),
         TaskSymptom::NoProcess => ("task-without-process", "has no running program".into(), "", restart),
+        TaskSymptom::Unconfirmed => {
+            ("task-unconfirmed", "is missing from the reports of its node".into(), "", restart)
+        }
         TaskSymptom::PortClosed(port) => (
             "task-not-listening",
             format!("no longer listens on port {port}"),
@@ -176,7 +219,7 @@ fn of_volume(tables: &Tables, copy: &VolumeCopy, doubt: &Doubt) -> Option<Proble
     let name = Some(copy.data.name()).filter(|name| is_safe_in_shell(name)).unwrap_or("VOLUME");
     match &doubt.reason {
         DoubtReason::MissingBackup { target } => Some(Problem {
-            effect: "It was deleted, or the disk of the target is not mounted.".into(),
+            effect: "It was deleted, or the disk of the target is not mounted. Check the disk before you create a new backup.".into(),
             command: command("Fix", format!("swarm volume backup {name}")),
             ..base("backup-missing", format!("the target {target} does not contain the last backup"))
         }),

@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::limits::{LOAD_PERIOD, LOAD_REPORT_TASKS_MAX, LOAD_VALID_TIME};
-use model::object::{NodeId, ServiceId, TaskId};
+use model::object::{NodeId, Task, TaskId};
 use model::time::Monotonic;
-use model::wire::evidence::{BROKEN_PATHS_MAX, NodeEvidence, PathFault, TaskSymptom};
-use model::wire::load::LoadSample;
+use model::wire::evidence::{BROKEN_PATHS_MAX, NodeEvidence, PathFault, PortRefusal, TaskSymptom};
 
 use super::requests::RouteRequests;
 
@@ -25,35 +24,28 @@ pub(crate) struct NodeReports {
 #[derive(Debug, Default)]
 pub(super) struct NodeReport {
     at: Monotonic,
+    /// The tasks that the node has examined.
+    examined: BTreeSet<TaskId>,
     pub symptoms: BTreeMap<TaskId, TaskSymptom>,
+    pub refusals: BTreeMap<TaskId, PortRefusal>,
     pub broken_paths: BTreeMap<NodeId, PathFault>,
-    /// The services whose tasks have had connections, and the services whose tasks have refused connections.
-    connected: BTreeSet<ServiceId>,
-    refusing: BTreeSet<ServiceId>,
 }
 
 impl NodeReports {
-    /// `tasks` contains the service and the load of each task of the node.
     pub fn record(
         &mut self,
         node: NodeId,
         evidence: NodeEvidence,
-        tasks: impl Iterator<Item = (ServiceId, LoadSample)>,
+        examined: BTreeSet<TaskId>,
         now: Monotonic,
     ) {
-        let mut report = NodeReport {
+        let report = NodeReport {
             at: now,
+            examined,
             symptoms: evidence.symptoms.into_iter().take(LOAD_REPORT_TASKS_MAX).collect(),
+            refusals: evidence.refusals.into_iter().take(LOAD_REPORT_TASKS_MAX).collect(),
             broken_paths: evidence.broken_paths.into_iter().take(BROKEN_PATHS_MAX).collect(),
-            ..NodeReport::default()
         };
-        for (service, load) in tasks {
-            if load.open_connections > 0 || load.new_connections > 0 {
-                report.connected.insert(service);
-            } else if load.failed_connections > 0 {
-                report.refusing.insert(service);
-            }
-        }
         self.nodes.insert(node, Arc::new(report));
 
         if now.since(self.cleaned_at) >= LOAD_PERIOD {
@@ -73,16 +65,18 @@ impl NodeReports {
         self.nodes.get(&node).map(Arc::as_ref).filter(|report| report.is_recent(now))
     }
 
-    /// Returns the services that have refused connections, while none of their tasks has had a connection.
-    pub(super) fn refusing_services(&self, now: Monotonic) -> BTreeSet<ServiceId> {
-        let recent = || self.nodes.values().filter(|report| report.is_recent(now));
-        let mut services: BTreeSet<_> = recent().flat_map(|report| &report.refusing).copied().collect();
-        services.retain(|service| recent().all(|report| !report.connected.contains(service)));
-        services
+    /// Returns the recent report of the node that runs the task.
+    pub(super) fn about(&self, task: &Task, now: Monotonic) -> Option<&NodeReport> {
+        self.recent(task.node?, now)
     }
 }
 
 impl NodeReport {
+    /// Returns `true` if the report omits the task, although it has room for it.
+    pub fn lacks(&self, task: TaskId) -> bool {
+        !self.examined.contains(&task) && self.examined.len() < LOAD_REPORT_TASKS_MAX
+    }
+
     fn is_recent(&self, now: Monotonic) -> bool {
         now.since(self.at) <= LOAD_VALID_TIME
     }

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::object::doubt::DoubtReason;
-use model::object::{NodeAvailability, Service, ServiceId, ServiceMode, Task, TaskState};
+use model::limits::LOAD_VALID_TIME;
+use model::object::doubt::{Claim, DoubtReason};
+use model::object::service::RuntimeKind;
+use model::object::{NodeAvailability, Service, ServiceId, ServiceMode, Task, TaskSlot, TaskState};
 use model::time::Timestamp;
-use model::wire::evidence::TaskSymptom;
+use model::wire::evidence::{PortRefusal, RefusalKind, TaskSymptom};
 use store::Tables;
 
-use super::Observations;
+use super::{Observations, UnconfirmedClaims};
 use crate::domains::is_server;
 use crate::services::problems::slots::ServiceSlot;
 use crate::services::start::eligibility::may_run_global_task;
@@ -17,21 +19,72 @@ use crate::services::start::eligibility::may_run_global_task;
 /// How long a deployment may take to start a task if no client suffers. The node may have to pull a large image.
 const START_TIME_MAX: Duration = Duration::from_secs(600);
 
-pub(super) fn doubt(tables: &Tables, service: &Service, seen: &Observations) -> Option<DoubtReason> {
+/// The serving tasks of a service, divided by what their nodes report.
+#[derive(Default)]
+struct ExaminedTasks<'a> {
+    working: BTreeSet<TaskSlot>,
+    symptoms: Vec<(&'a Task, TaskSymptom)>,
+    /// One entry for each task without a symptom.
+    refusals: Vec<Option<PortRefusal>>,
+}
+
+/// Adds the claims about the tasks of a service that the observations do not confirm.
+pub(super) fn compare(
+    tables: &Tables,
+    service: &Service,
+    seen: &Observations,
+    claims: &mut UnconfirmedClaims,
+) {
     let wanted = wanted_tasks(tables, service);
     if wanted == 0 {
-        return None;
+        return;
     }
-    let mut working = BTreeSet::new();
-    let mut symptoms = Vec::new();
+    let tasks = examine(tables, service, seen);
+    if let Some(refusal) = worst_refusal(&tasks.refusals) {
+        claims.insert(Claim::ClientsSucceed(service.id), DoubtReason::RefusedConnections(refusal));
+    }
+    let Some(reason) = doubt(tables, service, wanted, &tasks, seen) else { return };
+    if wanted > 1 && tasks.working.is_empty() {
+        claims.insert(Claim::AnyTaskWorks(service.id), reason.clone());
+    }
+    claims.insert(Claim::TasksWork(service.id), reason);
+}
+
+fn examine<'a>(tables: &'a Tables, service: &Service, seen: &Observations) -> ExaminedTasks<'a> {
+    let mut tasks = ExaminedTasks::default();
+    // Fake tasks have no program that a node could examine.
+    let has_program = service.spec().task.runtime != RuntimeKind::Fake;
     for task in serving(tables, service.id) {
         // If a node sends no reports, the doubt concerns the node, because its tasks usually keep working.
-        let report = task.node.and_then(|node| seen.reports.recent(node, seen.now));
-        match report.and_then(|report| report.symptoms.get(&task.id)) {
-            Some(symptom) => symptoms.push((task, *symptom)),
-            None => _ = working.insert(task.slot),
+        let report = seen.reports.about(task, seen.now);
+        let is_overdue = has_program && seen.wall.since(task.state_since()) > LOAD_VALID_TIME;
+        let symptom = report.and_then(|report| {
+            let unconfirmed = (is_overdue && report.lacks(task.id)).then_some(TaskSymptom::Unconfirmed);
+            report.symptoms.get(&task.id).copied().or(unconfirmed)
+        });
+        if let Some(symptom) = symptom {
+            tasks.symptoms.push((task, symptom));
+        } else {
+            tasks.working.insert(task.slot);
+            tasks.refusals.push(report.and_then(|report| report.refusals.get(&task.id).copied()));
         }
     }
+    tasks
+}
+
+/// A port that a task has never opened only counts if all tasks refuse connections. Some programs only listen on their leader.
+fn worst_refusal(refusals: &[Option<PortRefusal>]) -> Option<PortRefusal> {
+    let worst = refusals.iter().flatten().copied().max()?;
+    (worst.kind == RefusalKind::LostPort || refusals.iter().all(Option::is_some)).then_some(worst)
+}
+
+fn doubt(
+    tables: &Tables,
+    service: &Service,
+    wanted: usize,
+    ExaminedTasks { working, symptoms, .. }: &ExaminedTasks<'_>,
+    seen: &Observations,
+) -> Option<DoubtReason> {
     let others_work = !working.is_empty();
     let describe = |&(task, symptom): &(&Task, TaskSymptom)| DoubtReason::Symptom {
         task: task.id,
@@ -53,6 +106,8 @@ pub(super) fn doubt(tables: &Tables, service: &Service, seen: &Observations) -> 
         || service.waiting.is_some() && seen.wall.since(service.current.at) < START_TIME_MAX;
     if is_deploying && (others_work || has_no_waiting_clients(tables, service)) {
         return match symptoms.first() {
+            // If clients already try to connect, the start is no longer harmless.
+            Some(first) if !others_work && is_refusing(first.0, seen) => Some(describe(first)),
             Some((_, TaskSymptom::PortUnopened(port))) if !others_work => {
                 Some(DoubtReason::SlowStart { port: *port })
             }
@@ -60,6 +115,10 @@ pub(super) fn doubt(tables: &Tables, service: &Service, seen: &Observations) -> 
         };
     }
     Some(symptoms.first().map_or(DoubtReason::MissingTasks, describe))
+}
+
+fn is_refusing(task: &Task, seen: &Observations) -> bool {
+    seen.reports.about(task, seen.now).is_some_and(|report| report.refusals.contains_key(&task.id))
 }
 
 /// Returns the number of tasks that must run all the time. A global service needs a task even if no node is suitable.

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::engine_api::problem::Problem;
 use model::object::backup_name::BackupName;
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::task_error::{TaskCause, TaskError};
 use model::object::*;
 use model::peer::Peer;
 use model::random::SeededRandom;
-use model::wire::evidence::{NodeEvidence, PathFault, RequestCount, TaskSymptom};
+use model::wire::evidence::{NodeEvidence, PathFault, PortRefusal, RefusalKind, RequestCount, TaskSymptom};
 use model::wire::load::LoadReport;
 use store::ClusterStore;
 
@@ -25,6 +26,7 @@ use crate::topic::{ControlEffect, ControlEvent, ControlView, EffectEvent, TermSt
 struct Scene {
     view: TestView,
     evidence: NodeEvidence,
+    examined: Vec<TaskId>,
     reporting: Vec<NodeId>,
     backups: Option<Vec<BackupName>>,
 }
@@ -35,6 +37,7 @@ impl Scene {
         let mut scene = Self {
             view: TestView::new(1, 1),
             evidence: NodeEvidence::default(),
+            examined: Vec::new(),
             reporting: vec![NodeId(1), NodeId(2)],
             backups: None,
         };
@@ -51,11 +54,20 @@ impl Scene {
             task.meta.created_at = NOW;
             task.status.applied_at = NOW;
             task.status.state = word.parse().unwrap_or(TaskState::Running);
-            let symptoms = &mut scene.evidence.symptoms;
+            let NodeEvidence { symptoms, refusals, .. } = &mut scene.evidence;
+            let refusal = |kind| PortRefusal { kind, port: 80 };
+            scene.examined.extend((word != "unreported").then_some(task.id));
             match word {
                 "paused" => _ = symptoms.insert(task.id, TaskSymptom::Paused),
                 "closed" => _ = symptoms.insert(task.id, TaskSymptom::PortClosed(80)),
                 "unopened" => _ = symptoms.insert(task.id, TaskSymptom::PortUnopened(80)),
+                "lost" => _ = refusals.insert(task.id, refusal(RefusalKind::LostPort)),
+                "deaf" => _ = refusals.insert(task.id, refusal(RefusalKind::NoPorts)),
+                "misdialed" => _ = refusals.insert(task.id, refusal(RefusalKind::WrongPort)),
+                "awaited" => {
+                    symptoms.insert(task.id, TaskSymptom::PortUnopened(80));
+                    refusals.insert(task.id, refusal(RefusalKind::NoPorts));
+                }
                 "pending" => task.status.error = TaskError::new(TaskCause::Other, "an unknown cause"),
                 "ready" => task.restarts = Some(Box::default()),
                 "shutdown" | "complete" | "failed" => task.desired = TaskState::Shutdown,
@@ -80,7 +92,8 @@ impl Scene {
             self.view.now = self.view.now.plus(Duration::from_secs(1));
             for node in &self.reporting {
                 let evidence = if *node == me.node { self.evidence.clone() } else { NodeEvidence::default() };
-                load.record(*node, LoadReport { evidence, ..LoadReport::default() }, tables, now);
+                let tasks = self.examined.iter().map(|task| (*task, Default::default())).collect();
+                load.record(*node, LoadReport { tasks, evidence, ..LoadReport::default() }, tables, now);
             }
             let view = ControlView { load: load.clone(), ..ControlView::new(&store, now, self.view.now) };
             while topic.next_at(now, view.wall).is_some_and(|at| at <= now) {
@@ -124,6 +137,8 @@ fn service_without_confirmed_tasks_is_named_within_a_minute() {
         (2, "running starting",   500, ""),
         (1, "shutdown starting",  30,  ""),
         (1, "paused",             30,  ""),
+        (2, "running misdialed",  900, ""),
+        (2, "running deaf",       900, ""),
         (1, "preparing",          700, MISSING),
         (1, "",                   60,  MISSING),
         (1, "shutdown",           60,  MISSING),
@@ -136,6 +151,12 @@ fn service_without_confirmed_tasks_is_named_within_a_minute() {
         (1, "shutdown unopened",  60,  "web/task-not-listening"),
         (1, "unopened",           60,  "web/slow-start"),
         (1, "unopened",           700, "web/task-not-listening"),
+        (1, "awaited",            60,  "web/task-not-listening"),
+        (2, "paused paused",      60,  "web/task-paused"),
+        (2, "running unreported", 60,  "web/task-unconfirmed"),
+        (2, "running lost",       60,  "web/connections-refused"),
+        (2, "deaf deaf",          60,  "web/connections-refused"),
+        (1, "misdialed",          60,  "web/wrong-port"),
     ];
     for (replicas, tasks, seconds, expected) in cases {
         assert_eq!(Scene::new(replicas, tasks).lead(seconds), expected, "{tasks} after {seconds} s");
@@ -198,6 +219,44 @@ fn known_problem_survives_a_new_leader_but_not_its_own_end() {
 }
 
 #[test]
+fn known_problem_hides_no_new_one() {
+    for is_last_task_paused in [false, true] {
+        let mut scene = Scene::new(2, "paused running");
+        let unknown = |scene: &Scene| {
+            let problems = scene.view.problems(find).into_iter();
+            Vec::from_iter(problems.filter(|problem| problem.object.name == "web" && !problem.known))
+        };
+        scene.lead(60);
+        let mark = known::mark(&unknown(&scene)[0], scene.view.now);
+        scene.view.cluster(|cluster| cluster.known_problems.push(mark));
+        scene.lead(60);
+        assert_eq!(unknown(&scene), []);
+
+        if is_last_task_paused {
+            scene.evidence.symptoms.insert(TaskId(2), TaskSymptom::Paused);
+        } else {
+            scene.evidence.refusals.insert(TaskId(2), PortRefusal { kind: RefusalKind::LostPort, port: 81 });
+        }
+        scene.lead(60);
+        assert_eq!(unknown(&scene).len(), 1, "{:?}", unknown(&scene));
+    }
+}
+
+#[test]
+fn known_cause_only_explains_doubts_that_began_before_its_mark() {
+    for (is_marked_first, expected) in [(true, 1), (false, 0)] {
+        let mut scene = Scene::new(1, "shutdown");
+        let before = scene.view.now;
+        scene.lead(60);
+        let missing = problems::unexplained(&scene.view.tables, &[]).remove(0);
+        let cause = Problem { kind: "other".into(), since: ago(100).to_rfc3339(), ..missing };
+        let mark = known::mark(&cause, if is_marked_first { before } else { scene.view.now });
+        scene.view.cluster(|cluster| cluster.known_problems.push(mark));
+        assert_eq!(problems::unexplained(&scene.view.tables, &[cause]).len(), expected);
+    }
+}
+
+#[test]
 fn last_backup_and_standby_copy_must_exist() {
     let backup = |time| BackupName {
         time,
@@ -224,7 +283,7 @@ fn last_backup_and_standby_copy_must_exist() {
             target: "/data".into(),
             ..Default::default()
         });
-        scene.view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, NOW))));
+        scene.view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, ago(900)))));
         let mut copy = VolumeCopy::new(VolumeCopyId(1), LocalData::Volume("data".into()), NodeId(1));
         copy.users.insert("web".into(), [1].into());
         copy.backups.last_at = Some(ago(100));

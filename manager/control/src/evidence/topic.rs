@@ -157,7 +157,7 @@ impl EvidenceControl {
                 now.since(self.began_at) < TAKEOVER_TIME || self.unconfirmed.contains_key(&stored.claim)
             }
             // Crash loops and lossy paths would otherwise cause writes all the time.
-            Claim::TasksWork(_) | Claim::NodeResponds(_) => {
+            Claim::TasksWork(_) | Claim::AnyTaskWorks(_) | Claim::NodeResponds(_) => {
                 matches!(stored.reason, DoubtReason::MissingTasks | DoubtReason::BrokenPath { .. })
                     && self.unconfirmed.contains_key(&stored.claim)
             }
@@ -196,10 +196,10 @@ impl EvidenceControl {
 fn patience(reason: &DoubtReason) -> Duration {
     use DoubtReason::*;
     Duration::from_secs(match reason {
-        MissingTasks | RefusedConnections | UnusableRoute { .. } | SlowStart { .. } => 40,
+        MissingTasks | UnusableRoute { .. } | SlowStart { .. } => 40,
         NoReports | UnreadableTarget { .. } => 30,
         Symptom { .. } => 25,
-        BrokenPath { .. } => 15,
+        BrokenPath { .. } | RefusedConnections(_) => 15,
         FailedRequests { .. } | MissingBackup { .. } | OldStandby => 10,
     })
 }

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use model::engine_api::load::ServiceLoad;
-use model::limits::LOAD_PERIOD;
+use model::limits::{LOAD_PERIOD, LOAD_REPORT_TASKS_MAX};
 use model::object::scaling::replicas;
 use model::object::{NodeId, ServiceId, Task, TaskId, TaskState};
 use model::time::{Clock, Monotonic, Timestamp};
@@ -61,9 +61,9 @@ impl LeaderLoad {
         let is_accepted = self.lock().accepts_report(from, now);
         if is_accepted {
             self.lock().unrecorded.count(from, &report, tables);
+            let examined = report.tasks.iter().take(LOAD_REPORT_TASKS_MAX).map(|(task, _)| *task).collect();
+            self.lock().evidence.record(from, report.evidence, examined, now);
             let tasks = windows::tasks_of_node(tables, from, report.tasks);
-            let samples = tasks.iter().map(|task| (task.service, task.sample));
-            self.lock().evidence.record(from, report.evidence, samples, now);
             self.lock().record(from, report.node, tasks, report.requests, report.exclusions, now);
         }
         is_accepted

@@ -9,7 +9,6 @@ use store::Tables;
 use super::notices::{NOTICES_MAX, Notice};
 use super::watch::ProblemWatch;
 use super::{begun, ended, message, opened};
-use crate::evidence::problems::SLOW_START;
 
 /// Maximum number of messages that wait for a target. Further changes wait, and are then combined into one message.
 const QUEUE_MAX: usize = 20;
@@ -54,7 +53,7 @@ fn record_problems(
     let own_id = target.id.to_string();
     for (key, problem) in watch
         .begun(view.now)
-        .filter(|(_, problem)| problem.object.id != own_id && !problem.known && problem.kind != SLOW_START)
+        .filter(|(_, problem)| problem.object.id != own_id && !problem.known && !problem.quiet)
     {
         if !target.open_problems.contains_key(key) && target.open_problems.len() < OPEN_PROBLEMS_MAX {
             target.open_problems.insert(key.clone(), opened(problem));

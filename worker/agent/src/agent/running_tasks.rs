@@ -10,6 +10,7 @@ use super::AgentHandle;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskProcess {
     pub task: TaskId,
+    /// 0 if the engine does not report it.
     pub pid: i32,
     /// Text that the name of the task's own control group contains: the ID of the container or of the process task.
     pub group_name: String,
@@ -27,6 +28,13 @@ pub struct ExpectedPorts {
     pub open_before: usize,
 }
 
+impl ExpectedPorts {
+    /// Returns the routed ports first.
+    pub fn all(&self) -> impl Iterator<Item = u16> {
+        self.routed.iter().chain(&self.published).copied()
+    }
+}
+
 impl AgentHandle {
     /// Returns the first process of each running task, from which the load of the task is measured. Ordered by task ID.
     /// Containers that users have started on a cluster network are not included.
@@ -36,7 +44,7 @@ impl AgentHandle {
         let processes = table.entries.iter().filter_map(|(task, entry)| {
             let status = entry.status.borrow();
             let container = status.container.as_ref().filter(|_| status.state == TaskState::Running)?;
-            let pid = i32::try_from(container.pid).ok().filter(|pid| *pid > 0)?;
+            let pid = i32::try_from(container.pid).unwrap_or_default();
             let desired = entry.desired.borrow();
             let (group_name, is_container) = match desired.spec.task.runtime {
                 RuntimeKind::Container => (container.id.clone(), true),
@@ -46,7 +54,14 @@ impl AgentHandle {
             let service = desired.assigned.service;
             let routes = http.routes.iter().filter(|route| route.service == service);
             let routed = routes.map(|route| {
-                table.assigned.mesh().earlier_port(service, *task, route.port).unwrap_or(route.port)
+                // The image of a new task can expose another port, which the route only uses after this task has passed its check.
+                let checked = status.route.filter(|_| route.uses_exposed_port).map(|check| check.port);
+                table
+                    .assigned
+                    .mesh()
+                    .earlier_port(service, *task, route.port)
+                    .or(checked)
+                    .unwrap_or(route.port)
             });
             let published = desired.spec.ports.iter().filter(|port| port.protocol == PortProtocol::Tcp);
             let ports = ExpectedPorts {

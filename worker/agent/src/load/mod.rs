@@ -21,7 +21,6 @@ use std::sync::Arc;
 use model::limits::{LOAD_PERIOD, LOAD_REPORT_TASKS_MAX};
 use model::object::TaskId;
 use model::time::{Clock, Monotonic};
-use model::wire::evidence::NodeEvidence;
 use model::wire::load::LoadReport;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -126,10 +125,7 @@ impl LoadMeter {
                 .map(|traffic| traffic.tasks.get(&task).copied().unwrap_or_default());
             counted.since(&before)
         };
-        let evidence = NodeEvidence {
-            symptoms: self.symptoms.find(&processes, new_traffic, &self.hierarchies),
-            ..NodeEvidence::default()
-        };
+        let evidence = self.symptoms.find(&processes, &traffic, &self.hierarchies);
         let passed = now.since(self.before.at);
         let mut all = None; // only read if a task has no control group
         let mut of_all_tasks = TaskTraffic::default();

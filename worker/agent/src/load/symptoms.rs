@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use model::limits::LOAD_VALID_TIME;
 use model::object::TaskId;
-use model::wire::evidence::TaskSymptom;
-use traffic::load::TaskTraffic;
+use model::wire::evidence::{NodeEvidence, PortRefusal, RefusalKind, TaskSymptom};
+use traffic::load::{MeshTraffic, RefusingPort};
 use traffic::socket_table;
 
 use super::cgroup::CgroupHierarchies;
@@ -17,8 +18,6 @@ use crate::machine::procfs::stat_fields;
 
 /// A task without a symptom is only examined in one of this number of load reports, because the kernel lists sockets slowly.
 const ROUNDS_PER_LOOK: u32 = 3;
-/// Number of load reports for which a refused connection counts. One refusal must not last long enough to become a problem.
-const REFUSAL_ROUNDS: u32 = 4;
 
 #[derive(Default)]
 pub(super) struct SymptomFinder(BTreeMap<TaskId, ExaminedTask>);
@@ -29,39 +28,49 @@ struct ExaminedTask {
     symptom: Option<TaskSymptom>,
     /// A daemon in a container never sees the processes of other containers.
     was_visible: bool,
+    /// The ports on which the task listened when it was last examined.
+    open: BTreeSet<u16>,
+    /// All ports on which the task has listened.
     opened: BTreeSet<u16>,
     has_had_clients: bool,
-    /// Number of further rounds in which the last refused connection counts.
-    refusal_rounds: u32,
 }
 
 impl SymptomFinder {
-    /// `traffic` returns the connections of a task since the last call.
+    /// Returns the symptoms and the refusals of the tasks.
     pub fn find(
         &mut self,
         processes: &[TaskProcess],
-        traffic: impl Fn(TaskId) -> TaskTraffic,
+        traffic: &MeshTraffic,
         hierarchies: &CgroupHierarchies,
-    ) -> BTreeMap<TaskId, TaskSymptom> {
+    ) -> NodeEvidence {
         let mut before = std::mem::take(&mut self.0);
+        let mut evidence = NodeEvidence::default();
         for process in processes {
-            let mut task = before.remove(&process.task).unwrap_or_default();
-            let TaskTraffic { open, accepted, refused, .. } = traffic(process.task);
-            task.has_had_clients |= open > 0 || accepted > 0;
-            task.refusal_rounds =
-                if refused > 0 { REFUSAL_ROUNDS } else { task.refusal_rounds.saturating_sub(1) };
-            if task.symptom.is_some() || refused > 0 || task.rounds.is_multiple_of(ROUNDS_PER_LOOK) {
-                task.symptom = task.examine(process, hierarchies);
+            let id = process.task;
+            let mut task = before.remove(&id).unwrap_or_default();
+            let refusing = traffic.refusing.get(&id).map_or(&[][..], Vec::as_slice);
+            task.has_had_clients |= traffic.tasks.get(&id).is_some_and(|counted| counted.accepted > 0);
+            if task.symptom.is_some() || !refusing.is_empty() || task.rounds.is_multiple_of(ROUNDS_PER_LOOK) {
+                task.symptom = task.examine(process, refusing, hierarchies);
             }
             task.rounds = task.rounds.wrapping_add(1);
-            self.0.insert(process.task, task);
+
+            evidence.symptoms.extend(task.symptom.map(|symptom| (id, symptom)));
+            let worst = refusing.iter().filter_map(|port| task.refusal(port)).max();
+            evidence.refusals.extend(worst.map(|refusal| (id, refusal)));
+            self.0.insert(id, task);
         }
-        self.0.iter().filter_map(|(id, task)| Some((*id, task.symptom?))).collect()
+        evidence
     }
 }
 
 impl ExaminedTask {
-    fn examine(&mut self, process: &TaskProcess, hierarchies: &CgroupHierarchies) -> Option<TaskSymptom> {
+    fn examine(
+        &mut self,
+        process: &TaskProcess,
+        refusing: &[RefusingPort],
+        hierarchies: &CgroupHierarchies,
+    ) -> Option<TaskSymptom> {
         let TaskProcess { pid, group_name, is_container, ports, .. } = process;
         let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
         let stat = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
@@ -76,39 +85,62 @@ impl ExaminedTask {
             return Some(TaskSymptom::NoProcess);
         }
 
-        let all = BTreeSet::from_iter(ports.routed.iter().chain(&ports.published).copied());
-        let all = Vec::from_iter(all);
         let is_on_host = !is_container || network_namespace(&pid.to_string()) == network_namespace("self");
-        let open = socket_table::open_ports((*pid).into(), &all, is_on_host);
-        self.opened.extend(&open);
-        let needs_published = self.refusal_rounds > 0 || open.is_empty() && !self.has_had_clients;
+        self.open = if is_on_host {
+            // The other ports of the node can belong to any program.
+            let of_task = ports.all().chain(refusing.iter().map(|refusing| refusing.port));
+            open_among(*pid, of_task.collect())
+        } else {
+            socket_table::open_ports((*pid).into(), false)
+        };
+        self.opened.extend(&self.open);
         // A process can listen on another number than its target port, so only a port that it has closed is a symptom.
-        port_symptom(ports, &self.opened, &open, needs_published)
+        self.port_symptom(ports)
             .filter(|symptom| *is_container || matches!(symptom, TaskSymptom::PortClosed(_)))
+    }
+
+    /// Many services publish ports that their program never opens. Such a port is only a symptom if nothing shows that the
+    /// task can serve any client.
+    fn port_symptom(&self, ports: &ExpectedPorts) -> Option<TaskSymptom> {
+        let closed = || ports.all().filter(|port| !self.open.contains(port));
+        let first = closed().next()?;
+        let opened = BTreeSet::from_iter(ports.all().filter(|port| self.opened.contains(port)));
+        if let Some(port) = closed().find(|port| opened.contains(port)) {
+            Some(TaskSymptom::PortClosed(port))
+        } else if opened.len() < ports.open_before {
+            Some(TaskSymptom::PortClosed(first))
+        } else {
+            let serves_nobody = opened.is_empty() && !self.has_had_clients;
+            (serves_nobody || ports.routed.contains(&first)).then_some(TaskSymptom::PortUnopened(first))
+        }
+    }
+
+    /// Returns `None` if the task has opened the port since the last failure.
+    fn refusal(&self, &RefusingPort { port, age }: &RefusingPort) -> Option<PortRefusal> {
+        let kind = match () {
+            () if self.open.contains(&port) && age > LOAD_VALID_TIME => return None,
+            () if self.opened.contains(&port) => RefusalKind::LostPort,
+            () if self.open.is_empty() => RefusalKind::NoPorts,
+            () if self.has_had_clients => RefusalKind::StrayClient,
+            () => RefusalKind::WrongPort,
+        };
+        Some(PortRefusal { kind, port })
     }
 }
 
-/// Many services publish ports that their program never opens. This is only a symptom with `needs_published`: if the
-/// task refuses connections, or if nothing shows that it serves any client.
-fn port_symptom(
-    ports: &ExpectedPorts,
-    opened: &BTreeSet<u16>,
-    open: &[u16],
-    needs_published: bool,
-) -> Option<TaskSymptom> {
-    let closed = || ports.routed.iter().chain(&ports.published).copied().filter(|port| !open.contains(port));
-    let first = closed().next()?;
-    if let Some(port) = closed().find(|port| opened.contains(port)) {
-        Some(TaskSymptom::PortClosed(port))
-    } else if opened.len() < ports.open_before {
-        Some(TaskSymptom::PortClosed(first))
-    } else {
-        (needs_published || ports.routed.contains(&first)).then_some(TaskSymptom::PortUnopened(first))
+/// Returns those of `ports` that are open in the network namespace of the node.
+fn open_among(process: i32, mut ports: BTreeSet<u16>) -> BTreeSet<u16> {
+    if !ports.is_empty() {
+        let open = socket_table::open_ports(process.into(), true);
+        ports.retain(|port| open.contains(port));
     }
+    ports
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -119,17 +151,38 @@ mod tests {
             (vec![],   vec![],        0, vec![],        vec![],    None),
             (vec![],   vec![80, 443], 1, vec![80],      vec![80],  None),
             (vec![],   vec![80, 443], 0, vec![],        vec![],    Some(PortUnopened(80))),
+            (vec![],   vec![80],      0, vec![81],      vec![81],  Some(PortUnopened(80))),
             (vec![81], vec![80],      1, vec![80],      vec![80],  Some(PortUnopened(81))),
             (vec![],   vec![80, 443], 0, vec![80, 443], vec![80],  Some(PortClosed(443))),
             (vec![],   vec![80, 443], 2, vec![443],     vec![443], Some(PortClosed(80))),
         ];
         for (routed, published, open_before, opened, open, expected) in cases {
             let ports = ExpectedPorts { routed, published, open_before };
-            assert_eq!(
-                port_symptom(&ports, &opened.into_iter().collect(), &open, open.is_empty()),
-                expected,
-                "{ports:?}"
-            );
+            assert_eq!(examined(&opened, &open).port_symptom(&ports), expected, "{ports:?}");
         }
+    }
+
+    #[test]
+    fn sockets_show_whether_the_task_or_its_client_causes_a_refusal() {
+        use RefusalKind::*;
+        #[rustfmt::skip]
+        let cases = [ // open earlier, open now, has had clients, seconds since the last failure on port 80, expected kind
+            (vec![80, 81], vec![81], true,  60, Some(LostPort)),
+            (vec![80],     vec![80], true,  1,  Some(LostPort)),
+            (vec![80],     vec![80], true,  60, None),
+            (vec![],       vec![],   false, 1,  Some(NoPorts)),
+            (vec![81],     vec![81], false, 1,  Some(WrongPort)),
+            (vec![81],     vec![81], true,  1,  Some(StrayClient)),
+        ];
+        for (opened, open, has_had_clients, age, expected) in cases {
+            let task = ExaminedTask { has_had_clients, ..examined(&opened, &open) };
+            let refusal = task.refusal(&RefusingPort { port: 80, age: Duration::from_secs(age) });
+            assert_eq!(refusal.map(|refusal| refusal.kind), expected, "{opened:?} {open:?}");
+        }
+    }
+
+    fn examined(opened: &[u16], open: &[u16]) -> ExaminedTask {
+        let [opened, open] = [opened, open].map(|ports| ports.iter().copied().collect());
+        ExaminedTask { opened, open, ..ExaminedTask::default() }
     }
 }

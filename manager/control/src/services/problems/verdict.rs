@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::engine_api::problem::{ServiceState, ServiceVerdict};
+use model::engine_api::problem::{ProblemSeverity, ServiceState, ServiceVerdict};
 use model::object::doubt::{Claim, Doubt, DoubtReason};
 use model::object::lifecycle::UpdateConfig;
 use model::object::ports::PublishMode;
@@ -58,6 +58,10 @@ impl<'a> ServiceJudge<'a> {
             verdict.state = match doubt.reason {
                 DoubtReason::SlowStart { .. } => ServiceState::Starting,
                 DoubtReason::Symptom { others_work: true, .. } | DoubtReason::UnusableRoute { .. } => {
+                    ServiceState::Degraded
+                }
+                DoubtReason::RefusedConnections(_) if problem.quiet => verdict.state,
+                DoubtReason::RefusedConnections(_) if problem.severity == ProblemSeverity::Warning => {
                     ServiceState::Degraded
                 }
                 DoubtReason::MissingTasks if is_serving() => ServiceState::Degraded,

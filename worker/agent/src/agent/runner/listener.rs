@@ -60,9 +60,8 @@ impl TaskRunner {
                 let wanted = ports.len();
                 let check = tokio::task::spawn_blocking(move || {
                     let processes = container_processes(&id, Some(pid));
-                    processes
-                        .first()
-                        .map(|process| socket_table::open_ports((*process).into(), &ports, false).len())
+                    let open = socket_table::open_ports((*processes.first()?).into(), false);
+                    Some(ports.iter().filter(|port| open.contains(port)).count())
                 });
                 let count = check.await.unwrap_or_default();
                 was_visible |= count.is_some();
