@@ -136,8 +136,16 @@ const FEATURES: &[SearchFeature] = &[
     },
 ];
 
-const FAULTS: [&str; 7] =
-    ["crash", "kill-daemon", "cut", "kill-engine", "stop-engine", "slow", "{clock-ahead|clock-behind}"];
+const FAULTS: [&str; 8] = [
+    "crash",
+    "kill-daemon",
+    "cut",
+    "broken-path",
+    "kill-engine",
+    "stop-engine",
+    "slow",
+    "{clock-ahead|clock-behind}",
+];
 /// Some faults last long, and admins often react to them.
 const FAULT: &str =
     "note; fault KIND NODE; {wait 1s|wait 10s|wait 10s|check}; {|ACTION|ACTION; ACTION|RECOVER; PAUSE}; heal";

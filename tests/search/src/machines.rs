@@ -4,7 +4,10 @@ use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
+
+use anyhow::ensure;
 
 use crate::program::{Rows, RunningProgram};
 
@@ -25,6 +28,8 @@ pub enum MachineFault {
     KillDaemon,
     /// The machine cannot reach the others.
     Cut,
+    /// Other machines cannot open TCP connections to the machine, and the next machine cannot reach it at all.
+    BrokenPath,
     /// The engine does not respond, but its containers run.
     KillEngine,
     /// The engine stops its containers and ends, as during an update of its package.
@@ -91,6 +96,23 @@ pub trait SearchMachines {
     fn wake_ups(&self, _node: usize) -> Option<ProcessWakeUps> {
         None
     }
+}
+
+/// Begins or ends `MachineFault::BrokenPath`. `nft` must run in the network namespace of the machine.
+pub fn set_broken_path(
+    machines: &dyn SearchMachines,
+    mut nft: Command,
+    node: usize,
+    is_broken: bool,
+) -> anyhow::Result<()> {
+    let [own, next] = [node, (node + 1) % NODES].map(|node| machines.layout(node).address);
+    let rules = format!(
+        "table ip fault{node} {{ chain input {{ type filter hook input priority -10; \
+         ip daddr {own} tcp dport 2377 drop; ip saddr {next} ip daddr {own} udp dport 2377 drop; }}; }}"
+    );
+    let script = if is_broken { rules } else { format!("delete table ip fault{node}") };
+    ensure!(nft.arg(&script).status()?.success(), "nft has refused `{script}`");
+    Ok(())
 }
 
 pub fn hostname(node: usize) -> String {

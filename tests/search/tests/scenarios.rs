@@ -65,6 +65,11 @@ fn ordinary_events_do_no_harm() {
 }
 
 #[test]
+fn broken_path_is_reported() {
+    passes("broken-path", &[]);
+}
+
+#[test]
 fn one_node_keeps_the_entry_address() {
     passes("entry-address", &[]);
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{ClusterReport, GuaranteeChecks, Violation, violated};
+use crate::machines::{MachineFault, hostname};
 use crate::program::Rows;
 
 pub const REPORT_TIME: Duration = Duration::from_secs(60);
@@ -26,6 +27,9 @@ pub(super) fn check(
     }
     if report.has_problems {
         return Ok(());
+    }
+    if let Some((node, _)) = facts.faults.iter().find(|(_, fault)| **fault == MachineFault::BrokenPath) {
+        return violated("G12: no problem is reported, but a path to a node is broken", hostname(*node));
     }
     for database in facts.working("db") {
         let Ok(interval) = humantime::parse_duration(database.variable("COPY")) else { continue };

@@ -43,8 +43,9 @@ impl RunFacts {
 
     /// Returns `true` if the cluster has had the time and the means to adapt to its faults.
     pub fn is_steady(&self) -> bool {
-        let is_erratic =
-            |fault: &MachineFault| matches!(fault, MachineFault::Slow | MachineFault::KillDaemon);
+        let is_erratic = |fault: &MachineFault| {
+            matches!(fault, MachineFault::Slow | MachineFault::KillDaemon | MachineFault::BrokenPath)
+        };
         self.now >= self.disturbed_until && self.has_quorum() && !self.faults.values().any(is_erratic)
     }
 

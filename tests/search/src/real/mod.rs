@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 
 use crate::machines::{
     CLOCK_JUMP, ENTRY_ADDRESS, MOMENT, MachineFault, MachineLayout, NODES, SearchMachines, hostname,
-    read_response, send_request,
+    read_response, send_request, set_broken_path,
 };
 use crate::program::{Rows, RunningProgram, items, parse_rows, text};
 
@@ -147,6 +147,9 @@ impl SearchMachines for RealMachines {
     fn begin(&mut self, node: usize, fault: MachineFault) -> anyhow::Result<()> {
         self.nodes[node].fault = Some(fault);
         self.connect_hosts()?;
+        if fault == MachineFault::BrokenPath {
+            set_broken_path(self, self.hosts.command(node, "nft"), node, true)?;
+        }
         let node = &mut self.nodes[node];
         match fault {
             MachineFault::Crash => {
@@ -163,7 +166,7 @@ impl SearchMachines for RealMachines {
             }
             MachineFault::ClockAhead => node.clock.set(CLOCK_JUMP.as_secs() as i64)?,
             MachineFault::ClockBehind => node.clock.set(-(CLOCK_JUMP.as_secs() as i64))?,
-            MachineFault::Cut | MachineFault::Slow => {}
+            MachineFault::Cut | MachineFault::BrokenPath | MachineFault::Slow => {}
         }
         Ok(())
     }
@@ -171,6 +174,9 @@ impl SearchMachines for RealMachines {
     fn end(&mut self, node: usize, fault: MachineFault) -> anyhow::Result<()> {
         self.nodes[node].fault = None;
         self.connect_hosts()?;
+        if fault == MachineFault::BrokenPath {
+            set_broken_path(self, self.hosts.command(node, "nft"), node, false)?;
+        }
         let node = &mut self.nodes[node];
         match fault {
             MachineFault::Crash => {
@@ -181,7 +187,7 @@ impl SearchMachines for RealMachines {
             MachineFault::KillEngine => node.engine.signal(Signal::SIGCONT),
             MachineFault::StopEngine => self.runtime.block_on(node.engine.launch()),
             MachineFault::ClockAhead | MachineFault::ClockBehind => node.clock.set(0),
-            MachineFault::Cut | MachineFault::Slow => Ok(()),
+            MachineFault::Cut | MachineFault::BrokenPath | MachineFault::Slow => Ok(()),
         }
     }
 

@@ -16,6 +16,7 @@ mod subnet;
 use std::io;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -31,7 +32,7 @@ use self::node::VirtualNode;
 use self::process::{VirtualProcess, advance_time, uptime, wall_time};
 use crate::machines::{
     CLOCK_JUMP, MOMENT, MachineFault, MachineLayout, NODES, ProcessWakeUps, SearchMachines, read_response,
-    send_request,
+    send_request, set_broken_path,
 };
 use crate::program::{Rows, RunningProgram};
 
@@ -147,6 +148,7 @@ impl SearchMachines for SimulatedMachines {
                 self.nodes[node].interface.subnet().cut.insert(node);
                 self.change_network(node, "cut")?;
             }
+            MachineFault::BrokenPath => set_broken_path(self, Command::new("nft"), node, true)?,
             MachineFault::KillEngine => self.nodes[node].engine.lock().api.cancel(),
             MachineFault::StopEngine => self.nodes[node].engine.lock().shut_down(),
             MachineFault::Slow => self.nodes[node].is_slow = true,
@@ -167,6 +169,7 @@ impl SearchMachines for SimulatedMachines {
                 self.change_network(node, "heal")?;
                 self.nodes[node].interface.subnet().cut.remove(&node);
             }
+            MachineFault::BrokenPath => set_broken_path(self, Command::new("nft"), node, false)?,
             MachineFault::KillEngine | MachineFault::StopEngine => self.start_engine(node)?,
             MachineFault::Slow => self.nodes[node].is_slow = false,
             MachineFault::ClockAhead | MachineFault::ClockBehind => self.set_clock(node, 0),

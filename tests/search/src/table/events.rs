@@ -31,6 +31,8 @@ pub enum EventTrait {
     Planned,
     /// The services must work before this script ends the fault.
     EndedBy(&'static str),
+    /// The user stops services on purpose, so `doctor` need not name them.
+    Outage,
     /// The next event needs a new cluster.
     Lasting,
     /// The event takes too long for CI.
@@ -79,7 +81,7 @@ pub const EVENTS: &[TableEvent] = &[
     event("wrong-port",         &[Workers],         "deploy_fault wrong-port",         Everything, &[Planned, Lasting, Slow]),
     event("wrong-target",       &[Workers],         "deploy_wrong_target",             Everything, &[Planned, Lasting, Slow]),
     event("failing-migration",  &[Workers],         "deploy_failing_migration",        Everything, &[Planned, Lasting, Slow]),
-    event("scaled-to-zero",     &[Single, Managers], "scale_to_zero_and_back",         Everything, &[Lasting, Slow]),
+    event("scaled-to-zero",     &[Single, Managers], "scale_to_zero_and_back",         Everything, &[Outage, Lasting, Slow]),
     event("rollback",           &[Single, Managers], "roll_back",                      Everything, &[Planned, Lasting, Slow]),
     event("foreign-writers",    &[Single],          "start_foreign_writers",           WithData,   &[Lasting]),
     event("backup-tools",       &[Single],          "crash_next_to_backup_tools",      WithData,   &[Lasting]),

@@ -11,7 +11,7 @@ use system::clock::SystemClock;
 
 use super::clients::TableClients;
 use super::cluster::{ClusterShape, ListedContainer, TableCluster};
-use super::events::TableEvent;
+use super::events::{EventTrait, TableEvent};
 use super::kinds::KindTrait::{Rollout, Several, Transient};
 use super::kinds::{KINDS, STACK, ServiceKind};
 use crate::check::doctor::REPORT_TIME;
@@ -33,7 +33,8 @@ pub struct DeployedKinds {
     pub cluster: TableCluster,
     containers: Vec<ListedContainer>,
     has_job_run: bool,
-    is_deployed: bool,
+    /// `false` during the first deployment, and while the user has stopped services.
+    should_work: bool,
     /// The kind and the start of each outage that `doctor` has reported.
     reported_outages: BTreeSet<(&'static str, Monotonic)>,
     failed: FailedKinds,
@@ -48,7 +49,7 @@ impl DeployedKinds {
             cluster,
             containers: Vec::new(),
             has_job_run: true,
-            is_deployed: false,
+            should_work: false,
             reported_outages: BTreeSet::new(),
             failed: FailedKinds::new(),
         })
@@ -62,7 +63,7 @@ impl DeployedKinds {
         let broken =
             self.wait_for_all(2 * LOOK_PAUSE, |all, kind| all.fault(kind).or(all.misplacement(kind)));
         ensure!(broken.is_empty(), "the second deployment has failed: {broken:?}");
-        self.is_deployed = true;
+        self.should_work = true;
         Ok(())
     }
 
@@ -83,6 +84,7 @@ impl DeployedKinds {
             self.clients.of(kind.name).failures.clear();
         }
 
+        self.should_work = !event.has(EventTrait::Outage);
         self.run(event.script)?;
         if let Some(end) = event.end() {
             // Only a leader starts jobs and idle services.
@@ -139,7 +141,7 @@ impl DeployedKinds {
     /// Lists the containers, and checks G3 and G12.
     fn look(&mut self) {
         std::thread::sleep(LOOK_PAUSE);
-        if self.is_deployed {
+        if self.should_work {
             self.check_outages();
         }
         let before = std::mem::replace(&mut self.containers, self.cluster.containers());
