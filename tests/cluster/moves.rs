@@ -87,6 +87,44 @@ async fn nodes_are_found_after_each_of_them_gets_a_new_address() {
 }
 
 #[tokio::test]
+async fn node_waits_for_its_address_instead_of_moving_to_another_network() {
+    let hosts = netns::hosts(2);
+    let ip = |line: &str| assert!(hosts.command(1, "ip").args(line.split(' ')).status().unwrap().success());
+    ip("address add 192.0.2.2/24 dev eth0");
+    let mut cluster = TestCluster::with_options(1, hosts.options()).await.unwrap();
+    let own = hosts.addr(1).ip();
+    let restart_without_address = async |cluster: &mut TestCluster| {
+        cluster.nodes[1].kill();
+        hosts.change_address(1, Ipv4Addr::new(192, 0, 2, 2)).unwrap();
+        cluster.nodes[1].launch().await.unwrap();
+        let waits = async || {
+            let error = cluster.client(1).info().await.map_err(|error| format!("{error:#}"))?.error;
+            if error.contains(&format!("waiting for the address {own} on eth0")) {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        };
+        cluster.wait_until("the worker waits for its address", SOON, waits).await.unwrap();
+    };
+    restart_without_address(&mut cluster).await;
+    ip(&format!("address add {own}/24 dev eth0"));
+    let started = async || match cluster.client(1).info().await {
+        Ok(info) if info.node_addr == own.to_string() => Ok(()),
+        Ok(info) => Err(info.error),
+        Err(error) => Err(format!("{error:#}")),
+    };
+    cluster.wait_until("the worker uses its address", SOON, started).await.unwrap();
+    wait_until_all_found(&cluster, 1).await;
+
+    restart_without_address(&mut cluster).await;
+    assert!(cluster.nodes[1].stop().await.unwrap().success());
+    restart_without_address(&mut cluster).await;
+    cluster.client(1).post("/swarm/leave?force=true", &serde_json::json!({})).await.unwrap().ok().unwrap();
+    assert_eq!(cluster.client(1).info().await.unwrap().error, "");
+}
+
+#[tokio::test]
 async fn worker_finds_the_managers_if_one_address_is_unchanged() {
     let hosts = netns::hosts(4);
     let mut cluster = cluster_on_hosts(&hosts, 3).await;

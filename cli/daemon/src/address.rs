@@ -8,13 +8,14 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use serde::{Deserialize, Serialize};
 use traffic::bridges::is_interface_of_node;
 
 /// Default UDP port for connections from other nodes.
 pub const DEFAULT_PORT: u16 = install::ports::NODE_PORT;
 
 /// IP address of this machine, with the name of its network interface.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interface {
     pub name: String,
     pub ip: IpAddr,
@@ -61,13 +62,26 @@ fn list_interfaces(found: &[Interface]) -> String {
 }
 
 /// Address that a node listens on, and address that it advertises to other nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeAddresses {
     pub listen: SocketAddr,
     pub advertise: SocketAddr,
-    /// `true` if the advertised address is an address of this machine, and not, for example, of a NAT router. Only such
-    /// an address is replaced if it no longer exists when the node restarts.
-    pub advertises_local_address: bool,
+    /// Usable addresses that the machine had at the time of the selection. An address that is not in this list, for
+    /// example of a NAT router, is never replaced or awaited.
+    pub of_machine: Vec<Interface>,
+}
+
+/// The machine has lost an address that the node uses, and has no certain replacement for it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "waiting for the address {} on {}, which this machine does not have. The node starts as soon as the address is back. \
+     If it is gone permanently, run `swarm leave --force` and join again. On the only manager, run \
+     `swarm init --force-new-cluster --advertise-addr ADDRESS` instead",
+    .lost.ip,
+    .lost.name
+)]
+pub struct MissingAddress {
+    lost: Interface,
 }
 
 /// Selects the listen address and the advertised address of a node from the user's options. An empty string means that
@@ -95,40 +109,56 @@ pub fn choose(
         (true, true) => SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), listen.port()),
         _ => listen,
     };
-    Ok(NodeAddresses {
-        listen,
-        advertise,
-        advertises_local_address: is_address_of_machine(advertise.ip(), interfaces),
-    })
+    Ok(NodeAddresses { listen, advertise, of_machine: usable_addresses(interfaces) })
 }
 
-/// Selects the addresses for a restart of a node that used the addresses in `before`. Keeps them, unless the advertised
-/// address was an address of this machine and no longer exists. In this case, the only address of the machine replaces
-/// the advertised address, and also the listen address if that was a specific address. Returns an error if the machine
-/// has no usable address or several.
+/// Selects the addresses for a restart of a node that used the addresses in `before`. Keeps them, unless the machine has
+/// lost one of them and has a replacement.
 pub fn choose_for_restart(
-    before: NodeAddresses,
+    before: &NodeAddresses,
     interfaces: &[Interface],
-) -> Result<NodeAddresses, AddressOptionError> {
-    if !before.advertises_local_address || is_address_of_machine(before.advertise.ip(), interfaces) {
-        return Ok(before);
-    }
-    let advertise = SocketAddr::new(only_address(interfaces)?, before.advertise.port());
-    let wildcard = before.listen.ip().is_unspecified();
-    let ip = match (wildcard, advertise.is_ipv6()) {
-        (false, _) => advertise.ip(),
-        (true, false) => Ipv4Addr::UNSPECIFIED.into(),
-        (true, true) => Ipv6Addr::UNSPECIFIED.into(),
+) -> Result<NodeAddresses, MissingAddress> {
+    let follow = |address: SocketAddr| {
+        let is_present = interfaces.iter().any(|interface| interface.ip == address.ip());
+        match before.of_machine.iter().find(|interface| interface.ip == address.ip()) {
+            Some(lost) if !is_present => replacement(lost, &before.of_machine, interfaces)
+                .map(|ip| SocketAddr::new(ip, address.port()))
+                .ok_or_else(|| MissingAddress { lost: lost.clone() }),
+            Some(_) | None => Ok(address),
+        }
     };
     Ok(NodeAddresses {
-        listen: SocketAddr::new(ip, before.listen.port()),
-        advertise,
-        advertises_local_address: true,
+        advertise: follow(before.advertise)?,
+        listen: follow(before.listen)?,
+        of_machine: usable_addresses(interfaces),
     })
 }
 
-fn is_address_of_machine(ip: IpAddr, interfaces: &[Interface]) -> bool {
-    ip.is_loopback() || interfaces.iter().any(|interface| interface.ip == ip)
+/// Returns the only new address of the same IP version on the interface of `lost`, as after a new DHCP lease. If `lost`
+/// was the only address of the machine and its interface no longer exists, as in a moved virtual machine, any interface
+/// qualifies.
+///
+/// An address that the machine had before never qualifies. Otherwise, a node whose VPN starts late would move to its
+/// public address.
+fn replacement(lost: &Interface, before: &[Interface], now: &[Interface]) -> Option<IpAddr> {
+    let is_candidate = |other: &&Interface| {
+        other.ip.is_ipv4() == lost.ip.is_ipv4()
+            && usable(&other.ip)
+            && (other.name == lost.name || !is_container_bridge(&other.name))
+    };
+    let is_renamed = before.iter().filter(is_candidate).all(|other| other == lost)
+        && now.iter().all(|other| other.name != lost.name);
+    let mut new = now.iter().filter(is_candidate).filter(|other| {
+        (is_renamed || other.name == lost.name) && before.iter().all(|known| known.ip != other.ip)
+    });
+    match (new.next(), new.next()) {
+        (Some(only), None) => Some(only.ip),
+        _ => None,
+    }
+}
+
+fn usable_addresses(interfaces: &[Interface]) -> Vec<Interface> {
+    interfaces.iter().filter(|interface| usable(&interface.ip)).cloned().collect()
 }
 
 /// Adds the default port to the address of a manager if `text` has no port. `text` can be an IP address or a host name.
@@ -279,31 +309,41 @@ mod tests {
     }
 
     #[test]
-    fn restart_adopts_changed_machine_address_but_not_behind_nat() {
-        let now = interfaces(&[("lo", "127.0.0.1"), ("eth0", "10.0.0.9")]);
-        let two = interfaces(&[("eth0", "10.0.0.9"), ("eth1", "192.168.1.9")]);
-        let ours = |listen: &str, advertise: &str| NodeAddresses {
-            listen: listen.parse().unwrap(),
-            advertise: advertise.parse().unwrap(),
-            advertises_local_address: true,
+    fn restart_keeps_the_address_or_adopts_its_replacement_or_waits() {
+        let machine = |text: &str| {
+            interfaces(
+                &text.split_whitespace().map(|entry| entry.split_once('=').unwrap()).collect::<Vec<_>>(),
+            )
         };
+        let (one, vpn) = ("eth0=10.0.0.5", "eth0=10.0.0.5 wg0=10.8.0.1");
         #[rustfmt::skip]
-        let cases = [ // addresses before the restart, addresses after it
-            (ours("0.0.0.0:2377", "10.0.0.5:2377"),    ours("0.0.0.0:2377", "10.0.0.9:2377")),
-            (ours("10.0.0.5:2377", "10.0.0.5:2377"),   ours("10.0.0.9:2377", "10.0.0.9:2377")),
-            (ours("0.0.0.0:2377", "10.0.0.9:2377"),    ours("0.0.0.0:2377", "10.0.0.9:2377")),
-            (ours("127.0.0.7:2377", "127.0.0.7:2377"), ours("127.0.0.7:2377", "127.0.0.7:2377")),
+        let cases = [ // listen option, advertise option, machine before, machine now, both addresses or the missing one
+            ("",          "",          one, "eth0=10.0.0.5 eth1=10.1.0.5",    Ok("0.0.0.0 10.0.0.5")),
+            ("",          "",          one, "eth0=10.0.0.9",                  Ok("0.0.0.0 10.0.0.9")),
+            ("eth0",      "",          one, "eth0=10.0.0.9",                  Ok("10.0.0.9 10.0.0.9")),
+            ("",          "",          one, "ens3=10.0.0.9 docker0=10.3.0.1", Ok("0.0.0.0 10.0.0.9")),
+            ("",          "eth0",      vpn, "eth0=10.0.0.9 wg0=10.8.0.1",     Ok("0.0.0.0 10.0.0.9")),
+            ("127.0.0.7", "",          one, "",                               Ok("127.0.0.7 127.0.0.7")),
+            ("",          "192.0.2.1", one, "eth0=10.0.0.9",                  Ok("0.0.0.0 192.0.2.1")), // behind NAT
+            ("eth0",      "192.0.2.1", one, "eth0=10.0.0.9",                  Ok("10.0.0.9 192.0.2.1")),
+            ("",          "",          one, "",                               Err("10.0.0.5")),
+            ("",          "",          one, "eth0=fd00::5",                   Err("10.0.0.5")),
+            ("",          "",          one, "eth0=fe80::1 wg0=10.8.0.1",      Err("10.0.0.5")),
+            ("",          "",          one, "eth0=10.0.0.8 eth0=10.0.0.9",    Err("10.0.0.5")),
+            ("",          "",          one, "ens3=10.0.0.9 ens4=10.1.0.9",    Err("10.0.0.5")),
+            ("",          "wg0",       vpn, one,                              Err("10.8.0.1")),
+            ("",          "wg0",       vpn, "eth0=10.0.0.9",                  Err("10.8.0.1")),
+            ("wg0",       "192.0.2.1", vpn, one,                              Err("10.8.0.1")),
+            ("",          "10.8.0.1",  "eth0=10.0.0.5 eth0=10.8.0.1", one,    Err("10.8.0.1")),
         ];
-        for (before, expected) in cases {
-            assert_eq!(choose_for_restart(before, &now), Ok(expected));
+        for (listen, advertise, before, now, expected) in cases {
+            let chosen = choose(listen, advertise, &machine(before)).unwrap();
+            let result = choose_for_restart(&chosen, &machine(now))
+                .map(|after| format!("{} {}", after.listen.ip(), after.advertise.ip()))
+                .map_err(|missing| missing.lost.ip.to_string());
+            let expected = expected.map(String::from).map_err(String::from);
+            assert_eq!(result, expected, "{listen} {advertise}: from {before} to {now}");
         }
-        let behind_nat =
-            NodeAddresses { advertises_local_address: false, ..ours("0.0.0.0:2377", "203.0.113.1:2377") };
-        assert_eq!(choose_for_restart(behind_nat, &now), Ok(behind_nat));
-        assert!(
-            choose_for_restart(ours("0.0.0.0:2377", "10.0.0.5:2377"), &two).is_err(),
-            "the user must select an address"
-        );
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod force;
 mod leave;
 mod ready;
 mod removed;
+mod restart;
 mod sealed;
 mod upgraded;
 
@@ -22,7 +23,7 @@ use futures_util::future::BoxFuture;
 use model::engine_api::mesh::MeshView;
 use model::engine_api::system::{DebugInfo, GossipMember};
 use model::identity::UnlockKey;
-use model::limits::{JOIN_WAIT, RECOVERY_GRACE};
+use model::limits::JOIN_WAIT;
 use model::object::{AccessRole, NodeId, NodeRole, TaskId, TaskState};
 use model::wire::attach::AttachRequest;
 use model::wire::session::GoodbyeReason;
@@ -82,8 +83,8 @@ enum NodePhase {
     Running(Arc<RunningNode>),
     /// The files on disk belong to a manager and are encrypted. A user must unlock the manager.
     Locked(Arc<LockedState>),
-    /// The node cannot run, although it has files of a cluster on disk. For example, a file is damaged, or another
-    /// machine uses the same identity. Contains the reason.
+    /// The node cannot run, although it has files of a cluster on disk. For example, a file is damaged, its address
+    /// is missing, or another machine uses the same identity. Contains the reason.
     Broken(NodeFailure),
 }
 
@@ -157,20 +158,15 @@ impl NodeHost {
         self.set_phase(phase);
     }
 
-    async fn resume_membership(&self, file: NodeFile, stored: StoredIdentity) -> NodePhase {
-        self.set_phase(NodePhase::Pending(Some(stored.identity.role)));
-        match self.restart(file, stored).await {
-            Ok(running) => NodePhase::Running(running),
-            Err(error) => phase_after_error(&error),
-        }
-    }
-
     /// Stops the node and notifies the other nodes. The files of this node stay on disk, so that it can resume after a
     /// restart.
     pub async fn stop(&self) {
         let _turn = self.shared.operation_lock.lock().await;
-        if let NodePhase::Running(running) = self.phase() {
-            running.stop(GoodbyeReason::Stops).await;
+        match self.phase() {
+            NodePhase::Running(running) => running.stop(GoodbyeReason::Stops).await,
+            // Ends the wait for an address, so that the node cannot start during the shutdown.
+            NodePhase::Broken(_) => self.set_phase(NodePhase::Pending(None)),
+            NodePhase::Inactive | NodePhase::Pending(_) | NodePhase::Locked(_) => {}
         }
     }
 
@@ -192,24 +188,6 @@ impl NodeHost {
         let stored = identity_file::load(&identity_file)?
             .ok_or(MissingFile::Identity { missing: identity_file, found: node_file })?;
         Ok(Some((file, stored)))
-    }
-
-    async fn restart(&self, mut file: NodeFile, stored: StoredIdentity) -> anyhow::Result<Arc<RunningNode>> {
-        let now = self.shared.setup.clock.now();
-        let until = stored.identity.not_after;
-        if now > until.plus(RECOVERY_GRACE) {
-            return Err(NodeFailure::CertificatesExpired.into());
-        }
-        if stored.identity.is_expired(now) {
-            warn!(%until, "certificate has expired, requesting a new one with the key of the expired one");
-        }
-        let before = file.addresses();
-        let now = address::choose_for_restart(before, &address::machine_interfaces())?;
-        if now != before {
-            info!(before = %before.advertise, now = %now.advertise, "address of this node changed");
-            file.set_addresses(now);
-        }
-        self.start(file, stored).await
     }
 
     async fn start(&self, file: NodeFile, stored: StoredIdentity) -> anyhow::Result<Arc<RunningNode>> {

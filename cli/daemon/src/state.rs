@@ -11,7 +11,7 @@ use system::blob::BlobFolder;
 use system::disk::{self, DiskError};
 use transport::identity_file::{self, IdentityFile};
 
-use super::address::NodeAddresses;
+use super::address::{Interface, NodeAddresses};
 
 const KIND: &str = "node";
 /// Format of the whole state directory. New fields and features do not change it.
@@ -112,11 +112,9 @@ pub struct NodeFile {
     pub level: FeatureLevel,
     pub listen: SocketAddr,
     pub advertise: SocketAddr,
-    /// `true` if the advertised address belongs to a network interface of this machine. If it no longer does at the
-    /// next start, the daemon selects the new address of the machine. `false` for an address that only the user knows,
-    /// for example of a NAT router. Such an address is never replaced.
-    #[serde(rename = "advertise_is_ours")]
-    pub advertises_local_address: bool,
+    /// Usable addresses of the machine at the last start. If one of the node's addresses is missing at the next start,
+    /// they distinguish its replacement from the address of another network.
+    pub machine_addresses: Vec<Interface>,
     /// Last gossip generation that this node has used. The next start uses a higher one.
     pub generation: u64,
     /// Raft ID of this node, or `None` if the node is not a member of the Raft group.
@@ -135,12 +133,12 @@ pub struct NodeFile {
 
 impl NodeFile {
     pub fn new(addresses: NodeAddresses, liveness: LivenessPreset) -> Self {
-        let NodeAddresses { listen, advertise, advertises_local_address } = addresses;
+        let NodeAddresses { listen, advertise, of_machine } = addresses;
         Self {
             level: FeatureLevel::FIRST,
             listen,
             advertise,
-            advertises_local_address,
+            machine_addresses: of_machine,
             generation: 0,
             raft_id: None,
             raft_reverted: false,
@@ -154,15 +152,15 @@ impl NodeFile {
         NodeAddresses {
             listen: self.listen,
             advertise: self.advertise,
-            advertises_local_address: self.advertises_local_address,
+            of_machine: self.machine_addresses.clone(),
         }
     }
 
     pub fn set_addresses(&mut self, addresses: NodeAddresses) {
-        let NodeAddresses { listen, advertise, advertises_local_address } = addresses;
+        let NodeAddresses { listen, advertise, of_machine } = addresses;
         self.listen = listen;
         self.advertise = advertise;
-        self.advertises_local_address = advertises_local_address;
+        self.machine_addresses = of_machine;
     }
 
     pub fn load(folder: &StateFolder) -> Result<Option<Self>, DiskError> {
