@@ -48,7 +48,7 @@ pub struct MachineReport {
     /// Node ID of the machine, or empty if the machine is in no cluster.
     pub node_id: String,
     pub is_manager: bool,
-    /// The address from which the machine reaches the managers.
+    /// The advertised address if the machine has it. Otherwise, the address from which the machine reaches the managers.
     pub address: Option<IpAddr>,
 }
 

@@ -45,6 +45,21 @@ pub fn examine(is_member: bool, advertised: Option<String>) -> anyhow::Result<Ma
     })
 }
 
+/// Returns the address of this machine that a value of `--advertise-addr` names. For an interface, prefers IPv4.
+pub fn own_address(text: &str) -> Option<IpAddr> {
+    let named =
+        text.parse::<SocketAddr>().map(|address| address.ip()).or_else(|_| text.parse::<IpAddr>()).ok();
+    let interface = text.split(':').next().unwrap_or_default();
+    let addresses = nix::ifaddrs::getifaddrs().ok()?.filter_map(|entry| {
+        let storage = entry.address?;
+        let v4 = storage.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
+        let v6 =
+            storage.as_sockaddr_in6().map(|address| address.ip()).filter(|ip| !ip.is_unicast_link_local());
+        v4.or(v6.map(IpAddr::V6)).filter(|ip| named == Some(*ip) || entry.interface_name == interface)
+    });
+    addresses.min_by_key(IpAddr::is_ipv6)
+}
+
 fn address_kind(text: &str) -> AddressKind {
     let interface = text.split(':').next().unwrap_or_default();
     match text.parse::<SocketAddr>().map(|address| address.ip()).or_else(|_| text.parse::<IpAddr>()) {

@@ -131,8 +131,10 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
 
 pub async fn run_over_ssh(mut args: Args, address: SshAddress) -> anyhow::Result<()> {
     let progress = SetupProgress::new();
-    let goal = SetupGoal::Init { advertise_addr: &args.place.advertise_addr };
-    let machine = setup::prepare(std::slice::from_ref(&address), goal, args.yes, &progress).await?.remove(0);
+    let addresses = std::slice::from_ref(&address);
+    let machine = setup::prepare(addresses, SetupGoal::Init, &args.place.advertise_addr, args.yes, &progress)
+        .await?
+        .remove(0);
     let client = machine.server.client();
     if machine.report.node_id.is_empty() {
         // Advertise the IP address of the SSH connection by default, because the daemon does not choose

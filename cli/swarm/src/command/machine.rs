@@ -104,6 +104,7 @@ fn install(prepare: bool, no_restart: bool) -> anyhow::Result<()> {
 async fn check(manager: Option<SocketAddr>, advertised: Option<String>) -> anyhow::Result<MachineReport> {
     let info = settled_info().await?;
     let node_id = text(&info, &["Swarm", "NodeID"]).to_owned();
+    let chosen = advertised.as_deref().and_then(facts::own_address);
     let facts = facts::examine(!node_id.is_empty(), advertised)?;
     Ok(MachineReport {
         problems: facts.problems(),
@@ -111,7 +112,7 @@ async fn check(manager: Option<SocketAddr>, advertised: Option<String>) -> anyho
         version: install::version().to_string(),
         node_id,
         is_manager: info["Swarm"]["ControlAvailable"] == true,
-        address: manager.and_then(|manager| ports::source_address(manager).ok()),
+        address: chosen.or_else(|| ports::source_address(manager?).ok()),
     })
 }
 

@@ -33,7 +33,7 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
 pub enum SetupGoal<'a> {
-    Init { advertise_addr: &'a str },
+    Init,
     Join(&'a ExistingCluster),
 }
 
@@ -55,9 +55,11 @@ pub struct CheckedServer {
 pub struct SetupProgress(RefCell<ProgressDisplay<Stderr>>);
 
 /// Checks the machines, installs Swarm, and starts its daemon. Members of the cluster keep their daemon.
+/// `advertise_addr` is empty if the user has not chosen an address.
 pub async fn prepare(
     addresses: &[SshAddress],
     goal: SetupGoal<'_>,
+    advertise_addr: &str,
     has_consent: bool,
     progress: &SetupProgress,
 ) -> anyhow::Result<Vec<CheckedServer>> {
@@ -72,7 +74,7 @@ pub async fn prepare(
         ensure!(!machines.iter().any(is_same), "the command names the machine {address} twice");
         machines.push(CheckedServer { server, report: MachineReport::default() });
     }
-    let result = check_and_install(&mut machines, goal, has_consent, progress).await;
+    let result = check_and_install(&mut machines, goal, advertise_addr, has_consent, progress).await;
     remove_copies(&machines).await;
     result.map(|()| machines)
 }
@@ -105,15 +107,17 @@ async fn remove_copies(machines: &[CheckedServer]) {
 async fn check_and_install(
     machines: &mut [CheckedServer],
     goal: SetupGoal<'_>,
+    advertise_addr: &str,
     has_consent: bool,
     progress: &SetupProgress,
 ) -> anyhow::Result<()> {
     let version = match goal {
-        SetupGoal::Init { .. } => install::version(),
+        SetupGoal::Init => install::version(),
         SetupGoal::Join(cluster) => cluster.version.clone(),
     };
     program::copy(machines, &version, progress).await?;
-    let reports = progress.on_all(&*machines, "checking the machine", |machine| check(&machine.server, goal));
+    let reports = progress
+        .on_all(&*machines, "checking the machine", |machine| check(&machine.server, goal, advertise_addr));
     let reports = reports.await?;
     for (machine, report) in machines.iter_mut().zip(reports) {
         machine.report = report;
@@ -126,7 +130,7 @@ async fn check_and_install(
     };
     let mut opened = run("checking the ports", "machine open-ports").await.map(drop);
     if let (Ok(()), SetupGoal::Join(cluster)) = (&opened, goal) {
-        opened = network::check(&new, cluster).await;
+        opened = network::check(&new, cluster, advertise_addr).await;
     }
     if let Err(error) = opened {
         let restored = run("restoring the firewall", "machine close-ports").await;
@@ -140,10 +144,9 @@ async fn check_and_install(
     Ok(())
 }
 
-async fn check(server: &Server, goal: SetupGoal<'_>) -> anyhow::Result<MachineReport> {
-    let option = match goal {
-        SetupGoal::Init { advertise_addr: "" } => String::new(),
-        SetupGoal::Init { advertise_addr } => format!("--advertise-addr={}", quote(advertise_addr)),
+async fn check(server: &Server, goal: SetupGoal<'_>, advertise_addr: &str) -> anyhow::Result<MachineReport> {
+    let mut options = match goal {
+        SetupGoal::Init => String::new(),
         SetupGoal::Join(cluster) => {
             let manager = cluster.manager_addresses().into_iter().find(|manager| !manager.ip().is_loopback());
             let manager = manager.context(
@@ -152,7 +155,10 @@ async fn check(server: &Server, goal: SetupGoal<'_>) -> anyhow::Result<MachineRe
             format!("--manager='{manager}'")
         }
     };
-    let output = server.swarm(&format!("machine check {option}")).await?;
+    if !advertise_addr.is_empty() {
+        options += &format!(" --advertise-addr={}", quote(advertise_addr));
+    }
+    let output = server.swarm(&format!("machine check {options}")).await?;
     let mut report: MachineReport =
         serde_json::from_str(&output).context("unexpected result of the checks")?;
     let address = &server.address;
@@ -162,7 +168,7 @@ async fn check(server: &Server, goal: SetupGoal<'_>) -> anyhow::Result<MachineRe
                 cluster.nodes.iter().any(|node| node.id == report.node_id),
                 "the machine belongs to another cluster. Remove it from there with `swarm --host {address} leave`"
             ),
-            SetupGoal::Init { .. } => ensure!(
+            SetupGoal::Init => ensure!(
                 report.is_manager,
                 "the machine is a worker of a cluster. Name a manager of this cluster"
             ),

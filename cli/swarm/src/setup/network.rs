@@ -1,6 +1,6 @@
 //! Tests the port of the cluster before the installation: from each new machine to all others, and from a manager back.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, ensure};
 use futures_util::future::try_join_all;
@@ -21,11 +21,24 @@ impl ExistingCluster {
     }
 }
 
-pub async fn check(new: &[&CheckedServer], cluster: &ExistingCluster) -> anyhow::Result<()> {
+pub async fn check(
+    new: &[&CheckedServer],
+    cluster: &ExistingCluster,
+    advertise_addr: &str,
+) -> anyhow::Result<()> {
     let responders = try_join_all(new.iter().map(|machine| start_responder(machine))).await?;
-    let of_new: Vec<SocketAddr> = responders.iter().map(|(address, _)| *address).collect();
-    let to_all = probe_arguments(&[&cluster.addresses[..], &of_new].concat());
-    let outputs = try_join_all(new.iter().map(|machine| machine.server.swarm(&to_all))).await?;
+    // Behind NAT, other machines connect to the advertised address, and not to the address of the responder.
+    let with_port = advertise_addr.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, NODE_PORT));
+    let advertised = with_port.or_else(|_| advertise_addr.parse::<SocketAddr>()).ok();
+    let of_new: Vec<SocketAddr> =
+        responders.iter().map(|(address, _)| advertised.unwrap_or(*address)).collect();
+    let others = |own: &SocketAddr| {
+        let peers = cluster.addresses.iter().chain(of_new.iter().filter(|peer| *peer != own));
+        probe_arguments(&peers.copied().collect::<Vec<_>>())
+    };
+    let probes: Vec<String> = of_new.iter().map(others).collect();
+    let outputs =
+        try_join_all(new.iter().zip(&probes).map(|(machine, probe)| machine.server.swarm(probe))).await?;
     let mut closed: Vec<_> = new.iter().map(|machine| &machine.server.address).zip(outputs).collect();
     if let Some(manager) = &cluster.manager {
         let script = announced(&format!("exec swarm {}", probe_arguments(&of_new)));

@@ -1,5 +1,7 @@
 //! `swarm node add`: installs Swarm on machines over SSH, and joins them to the cluster.
 
+use std::net::{IpAddr, SocketAddr};
+
 use anyhow::Context;
 use model::engine_api::node::Node;
 use model::engine_api::swarm::{JoinRequest, Swarm};
@@ -35,19 +37,32 @@ pub struct Args {
     #[arg(long, value_enum, default_value = "worker")]
     pub role: NodeRoleArg,
 
+    /// Advertised address [default: the address from which a machine reaches the managers]
+    #[arg(long, value_name = "IP|INTERFACE[:PORT]")]
+    pub advertise_addr: Option<String>,
+
     /// Install missing packages, such as Docker, and open the ports of the firewall without asking
     #[arg(short, long)]
     pub yes: bool,
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
+    let advertise_addr = args.advertise_addr.as_deref().unwrap_or_default();
+    let is_ip = advertise_addr.parse::<IpAddr>().is_ok() || advertise_addr.parse::<SocketAddr>().is_ok();
+    anyhow::ensure!(
+        !is_ip || args.machines.len() == 1,
+        "several machines cannot advertise {advertise_addr}: name an interface, or add one machine at a time"
+    );
     let tokens = client.get::<Swarm>("/swarm").await?.join_tokens.unwrap_or_default();
     let token = if args.role == NodeRoleArg::Manager { tokens.manager } else { tokens.worker };
     anyhow::ensure!(!token.is_empty(), "cannot add nodes: this requires the role admin");
     let cluster = describe_cluster(client).await?;
     let progress = SetupProgress::new();
+    let machines =
+        setup::prepare(&args.machines, SetupGoal::Join(&cluster), advertise_addr, args.yes, &progress)
+            .await?;
     // The machines join one after the other, because Raft adds one manager at a time.
-    for machine in &setup::prepare(&args.machines, SetupGoal::Join(&cluster), args.yes, &progress).await? {
+    for machine in &machines {
         let host = machine.server.address.to_string();
         // A machine that claims to be a member already could report any node ID, so its address is not
         // stored in the context.
@@ -64,7 +79,9 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         }
         progress.show(machine, "joining");
         let before: Vec<Node> = client.get("/nodes").await?;
-        let node_id = join(machine, &cluster, &token).await.with_context(|| format!("{host} cannot join"))?;
+        let node_id = join(machine, &cluster, &token, advertise_addr)
+            .await
+            .with_context(|| format!("{host} cannot join"))?;
         let after: Vec<Node> = client.get("/nodes").await?;
         let added = KnownMachine { host, node_id, is_manager: args.role == NodeRoleArg::Manager };
         anyhow::ensure!(
@@ -105,10 +122,18 @@ async fn describe_cluster(client: &ApiClient) -> anyhow::Result<ExistingCluster>
 }
 
 /// Sends the token through the API, so that it appears in no process list. Returns the ID of the new node.
-async fn join(machine: &CheckedServer, cluster: &ExistingCluster, token: &str) -> anyhow::Result<String> {
+async fn join(
+    machine: &CheckedServer,
+    cluster: &ExistingCluster,
+    token: &str,
+    advertise_addr: &str,
+) -> anyhow::Result<String> {
     let request = JoinRequest {
         listen_addr: LISTEN_DEFAULT.into(),
-        advertise_addr: machine.report.address.map(|ip| ip.to_string()).unwrap_or_default(),
+        advertise_addr: match machine.report.address {
+            Some(ip) if advertise_addr.is_empty() => ip.to_string(),
+            Some(_) | None => advertise_addr.into(),
+        },
         remote_addrs: cluster.manager_addresses().iter().map(ToString::to_string).collect(),
         join_token: token.into(),
         ..JoinRequest::default()
