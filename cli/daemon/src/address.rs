@@ -47,6 +47,11 @@ pub enum AddressOptionError {
     None,
     #[error("advertise address must be a specific address, {ip} is not")]
     Unspecified { ip: IpAddr },
+    #[error(
+        "cannot use the data path address {text}: all traffic between nodes uses the advertised address {advertised}. \
+         Omit --data-path-addr, and select the network with --advertise-addr"
+    )]
+    DataPath { text: String, advertised: IpAddr },
 }
 
 fn list(found: &[IpAddr]) -> String {
@@ -110,6 +115,18 @@ pub fn choose(
         _ => listen,
     };
     Ok(NodeAddresses { listen, advertise, of_machine: usable_addresses(interfaces) })
+}
+
+/// Checks that the data path address in `text` is empty or names the advertised address, which all traffic uses.
+pub fn check_data_path(
+    text: &str,
+    advertised: IpAddr,
+    interfaces: &[Interface],
+) -> Result<(), AddressOptionError> {
+    if text.is_empty() || parse(text, DEFAULT_PORT, interfaces)?.ip() == advertised {
+        return Ok(());
+    }
+    Err(AddressOptionError::DataPath { text: text.into(), advertised })
 }
 
 /// Selects the addresses for a restart of a node that used the addresses in `before`. Keeps them, unless the machine has
@@ -363,6 +380,27 @@ mod tests {
         for (listen, advertise, machine, text) in cases {
             let error = choose(listen, advertise, machine).unwrap_err().to_string();
             assert!(error.contains(text), "{error}");
+        }
+    }
+
+    #[test]
+    fn data_path_address_must_be_the_advertised_address() {
+        let two = interfaces(&[("eth0", "10.0.0.5"), ("eth1", "192.168.1.5")]);
+        #[rustfmt::skip]
+        let cases = [
+            ("",            true),
+            ("10.0.0.5",    true),
+            ("eth0",        true),
+            ("192.168.1.5", false),
+            ("eth1",        false),
+            ("eth7",        false),
+        ];
+        for (text, is_accepted) in cases {
+            assert_eq!(
+                check_data_path(text, IpAddr::from([10, 0, 0, 5]), &two).is_ok(),
+                is_accepted,
+                "{text}"
+            );
         }
     }
 

@@ -204,6 +204,7 @@ impl NodeHost {
 
     async fn init_new(&self, init: InitOptions) -> Result<NodeId, ApiError> {
         let addresses = choose(&init.listen_addr, &init.advertise_addr)?;
+        check_data_path(&init.data_path_addr, &addresses)?;
         port::check_free(addresses.listen).await?;
         self.set_phase(NodePhase::Pending(None));
         match self.create_cluster(addresses, init).await {
@@ -250,6 +251,7 @@ impl NodeHost {
 
     async fn join_cluster(&self, join: JoinOptions) -> Result<(), ApiError> {
         let addresses = choose(&join.listen_addr, &join.advertise_addr)?;
+        check_data_path(&join.data_path_addr, &addresses)?;
         // Checks the port before the node contacts a manager. A node that was admitted but cannot listen would stay in
         // the cluster's node list.
         port::check_free(addresses.listen).await?;
@@ -569,6 +571,11 @@ fn phase_after_error(error: &anyhow::Error) -> NodePhase {
 
 fn choose(listen: &str, advertise: &str) -> Result<NodeAddresses, ApiError> {
     address::choose(listen, advertise, &address::machine_interfaces())
+        .map_err(|error| ApiError::invalid(error.to_string()))
+}
+
+fn check_data_path(text: &str, addresses: &NodeAddresses) -> Result<(), ApiError> {
+    address::check_data_path(text, addresses.advertise.ip(), &address::machine_interfaces())
         .map_err(|error| ApiError::invalid(error.to_string()))
 }
 

@@ -399,6 +399,7 @@ pub struct InitOptions {
 pub struct RestoreOptions {
     pub listen_addr: String,
     pub advertise_addr: String,
+    pub data_path_addr: String,
     /// New availability of this node. `None` keeps the availability that the backup contains for this node, or uses the
     /// default for a node that is not in the backup.
     pub availability: Option<NodeAvailability>,

@@ -6,7 +6,7 @@ use model::object::NodeId;
 use model::wire::session::GoodbyeReason;
 use system::disk::DiskError;
 
-use super::{NodeHost, NodePhase, choose, new_cluster, phase_after_error};
+use super::{NodeHost, NodePhase, check_data_path, choose, new_cluster, phase_after_error};
 use crate::state::NodeFile;
 
 impl NodeHost {
@@ -37,6 +37,7 @@ impl NodeHost {
         if !init.advertise_addr.is_empty() {
             file.set_addresses(choose(&init.listen_addr, &init.advertise_addr)?);
         }
+        check_data_path(&init.data_path_addr, &file.addresses())?;
         let stored = match self.phase() {
             NodePhase::Running(running) => {
                 running.stop(GoodbyeReason::Stops).await;

@@ -7,7 +7,7 @@ use model::object::NodeId;
 use tracing::info;
 use transport::identity_file::{self, IdentityFile, IdentityFileError, StoredIdentity};
 
-use super::{LockedState, NodeHost, NodePhase, choose, port};
+use super::{LockedState, NodeHost, NodePhase, check_data_path, choose, port};
 use crate::restore::restore;
 
 impl NodeHost {
@@ -49,6 +49,7 @@ impl NodeHost {
 
     pub(super) async fn restore_backup(&self, backup: RestoreOptions) -> Result<NodeId, ApiError> {
         let addresses = choose(&backup.listen_addr, &backup.advertise_addr)?;
+        check_data_path(&backup.data_path_addr, &addresses)?;
         port::check_free(addresses.listen).await?;
         self.set_phase(NodePhase::Pending(None));
         match restore(&self.shared.setup, backup, addresses).await {

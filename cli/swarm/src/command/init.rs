@@ -45,7 +45,7 @@ pub struct Args {
     #[command(flatten)]
     pub place: LocalNodeFlags,
 
-    /// Ignored, for compatibility with Docker: all traffic between nodes uses the port of --listen-addr
+    /// For compatibility with Docker: must be 4789. All traffic uses the port of --listen-addr
     #[arg(long, value_name = "PORT", default_value_t = 0)]
     pub data_path_port: u32,
 
@@ -80,7 +80,7 @@ pub struct LocalNodeFlags {
     #[arg(long, value_name = "IP|INTERFACE[:PORT]", value_parser = address::listen, default_value = address::LISTEN_DEFAULT)]
     pub listen_addr: String,
 
-    /// Address or interface to use for data path traffic [default: the advertised address]
+    /// For compatibility with Docker: must be the advertised address, which all traffic uses
     #[arg(long, value_name = "IP|INTERFACE", default_value = "", hide_default_value = true)]
     pub data_path_addr: String,
 

@@ -114,6 +114,7 @@ pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResul
     let restore = RestoreOptions {
         listen_addr: place.listen_addr,
         advertise_addr: place.advertise_addr,
+        data_path_addr: place.data_path_addr,
         availability,
         meta,
         tables,

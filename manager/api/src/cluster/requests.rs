@@ -30,10 +30,10 @@ pub fn validate_init(request: InitRequest) -> Result<InitOptions, ApiError> {
     check_labels(LabelledObject::Cluster, &spec.labels)
         .map_err(|error| ApiError::invalid(error.to_string()))?;
     spec.autolock_managers |= request.auto_lock_managers;
-    let data_path_port = if request.data_path_port == 0 { DATA_PATH_PORT } else { request.data_path_port };
-    if !(1024..=49151).contains(&data_path_port) {
+    if !matches!(request.data_path_port, 0 | DATA_PATH_PORT) {
         return Err(ApiError::invalid(format!(
-            "Datapath port number is not in valid range (1024-49151) : {data_path_port}"
+            "cannot use the data path port {}: all traffic between nodes uses the port of --listen-addr. Omit --data-path-port",
+            request.data_path_port
         )));
     }
     let subnet_size = if request.subnet_size == 0 { SUBNET_SIZE } else { request.subnet_size };
@@ -41,7 +41,7 @@ pub fn validate_init(request: InitRequest) -> Result<InitOptions, ApiError> {
         listen_addr: request.listen_addr,
         advertise_addr: request.advertise_addr,
         data_path_addr: request.data_path_addr,
-        data_path_port,
+        data_path_port: DATA_PATH_PORT,
         address_pools: address_pools(request.default_addr_pool, subnet_size)?,
         subnet_size,
         force_new_cluster: request.force_new_cluster,
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn empty_members_get_defaults() {
         let made = init_of(
-            r#"{"ListenAddr":"0.0.0.0:2377","Availability":"","DefaultAddrPool":[],"SubnetSize":24}"#,
+            r#"{"ListenAddr":"0.0.0.0:2377","Availability":"","DefaultAddrPool":[],"SubnetSize":24,"DataPathPort":4789}"#,
         )
         .expect("the Docker CLI sends this request");
         assert_eq!(made.address_pools, [ADDRESS_POOL]);
@@ -134,8 +134,10 @@ mod tests {
     fn invalid_init_requests_are_rejected() {
         #[rustfmt::skip]
         let cases = [ // request, error message
-            (r#"{"DataPathPort":1023}"#,  "Datapath port number is not in valid range (1024-49151) : 1023"),
-            (r#"{"DataPathPort":49152}"#, "Datapath port number is not in valid range (1024-49151) : 49152"),
+            (
+                r#"{"DataPathPort":7789}"#,
+                "cannot use the data path port 7789: all traffic between nodes uses the port of --listen-addr. Omit --data-path-port",
+            ),
             (r#"{"SubnetSize":30}"#,      "subnet size is out of range: 30"),
             (r#"{"SubnetSize":7}"#,       "invalid CIDR: \"10.0.0.0/8\". Subnet size is too small for pool: 7"),
             (r#"{"DefaultAddrPool":["10.0.0.0/25"]}"#, "invalid CIDR: \"10.0.0.0/25\". Subnet size is too small for pool: 24"),
