@@ -91,9 +91,6 @@ fn long(text: &str) -> Result<PublishedPortOption, String> {
         PublishedPortOption { host_ip: Some(_), published: 0, .. } => {
             Err("host-ip requires a published port: add published=NUMBER".into())
         }
-        PublishedPortOption { host_ip: Some(_), .. } if port.mode == "host" => {
-            Err("host-ip is for ports in ingress mode: omit mode=host".into())
-        }
         port => Ok(port),
     }
 }
@@ -174,7 +171,7 @@ mod tests {
             ("target=80,published=8080,host-ip=::1", Ok("8080:80/tcp/ingress on ::1")),
             ("target=80,published=8080,host-ip=me", Err("invalid host-ip (me): not an IP address")),
             ("target=80,host-ip=127.0.0.1", Err("host-ip requires a published port: add published=NUMBER")),
-            ("target=80,published=80,host-ip=::1,mode=host", Err("host-ip is for ports in ingress mode: omit mode=host")),
+            ("target=80,published=80,host-ip=::1,mode=host", Ok("80:80/tcp/host on ::1")),
             ("127.0.0.1:80:80",    Err("hostip is not supported: use published=PORT,target=PORT,host-ip=ADDRESS")),
             ("[::1]:80:80",        Err("hostip is not supported: use published=PORT,target=PORT,host-ip=ADDRESS")),
             ("",                   Err("no port specified: <empty>")),

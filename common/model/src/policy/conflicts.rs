@@ -47,6 +47,8 @@ const CONFLICTS: &[(SpecProperty, SpecProperty, &str)] = &[
     (FixedAddress,     Dnsrr,                 "a fixed address needs the endpoint mode vip. Remove the mode dnsrr"),
     (FixedAddress,     SeveralTasks,          ONE_TASK),
 
+    (HostPort,         HostIpOfHostPort,      "host-ip cannot restrict the target port {}, because a port in the mode host is open on all addresses. Use the mode ingress, or set the label swarm.host-ip.PORT only for other ports"),
+
     (SharedNamespaces, NotMember,             "the label swarm.with.share needs the label swarm.with"),
     (Member,           NotForGroups,          "jobs and processes cannot join a group. Remove the label swarm.with"),
     (Member,           SettingOfMain,         "a member of a group cannot have {}. Move this setting to the main service"),
@@ -172,6 +174,7 @@ mod tests {
             ("rollout.canary=1 | host port",                           "mode host"),
             ("ipv4-address=10.0.0.9 | dnsrr",                          "endpoint mode vip"),
             ("ipv4-address=10.0.0.9 | two",                            "belongs to one task"),
+            ("host-ip=127.0.0.1 | host port",                          "open on all addresses"),
             ("with.share=pid",                                         "needs the label swarm.with"),
             ("with=web | large job",                                   "cannot join a group"),
             ("with=web | scale=1..2",                                  "cannot have the label swarm.scale."),
@@ -193,6 +196,8 @@ mod tests {
     fn settings_without_a_conflict_are_accepted() {
         let cases = [
             "rollout.canary=1 | two",
+            "host-ip.8080=127.0.0.1 | host port",
+            "host-ip=0.0.0.0 | host port",
             "rollout.canary=off | volume",
             "rollout.canary=1 | scale=1..5",
             "with=web | with.share=pid,ipc | host port",

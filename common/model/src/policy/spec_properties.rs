@@ -24,6 +24,8 @@ pub enum SpecProperty {
     OrderedSlots,
     Dnsrr,
     HostPort,
+    /// A label `swarm.host-ip` applies to a port in the mode `host`.
+    HostIpOfHostPort,
     FixedAddress,
     HttpHealthCheck,
     TcpHealthCheck,
@@ -84,6 +86,13 @@ impl SpecProperty {
             Self::HostPort => {
                 let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
                 ports.any(|port| port.mode == PublishMode::Host)
+            }
+            Self::HostIpOfHostPort => {
+                let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+                return ports
+                    .filter(|port| port.mode == PublishMode::Host)
+                    .find(|port| policy.connections.host_ip(port.published).is_some())
+                    .map(|port| port.target.to_string());
             }
             Self::FixedAddress => !policy.fixed_addresses.is_empty(),
             Self::HttpHealthCheck => policy.health.http.is_some(),

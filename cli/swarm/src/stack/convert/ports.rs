@@ -46,8 +46,8 @@ pub fn host_ip_labels(service: StackValue<'_>) -> Vec<(String, String)> {
             return None;
         }
         let published = port.integer::<u16>("published").filter(|published| *published != 0);
-        if published.is_none() || port.text("mode") == "host" {
-            let text = "`host_ip` only applies to a published port in the mode `ingress`. Remove it, or set `published`";
+        if published.is_none() {
+            let text = "`host_ip` only applies to a published port. Remove it, or set `published`";
             port.error("host_ip", text);
         }
         Some((host_ip_label(published?.into()), address.to_string()))
