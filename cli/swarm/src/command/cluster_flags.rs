@@ -20,7 +20,7 @@ pub struct ClusterFlags {
     #[arg(long, value_name = "DURATION")]
     pub cert_expiry: Option<Nanoseconds>,
 
-    /// Ignored, for compatibility with Docker: --liveness controls the detection of failed nodes
+    /// For compatibility with Docker: must be 5s. --liveness controls the detection of failures
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     pub dispatcher_heartbeat: Option<Nanoseconds>,
 

@@ -42,7 +42,9 @@ pub(crate) async fn init(context: &ApiContext, mut call: ApiCall) -> ApiResult {
         // `host.init` waits for the operation, and then checks the state.
         LocalState::Inactive | LocalState::Pending => {}
         LocalState::Locked if init.force_new_cluster => return Err(ApiError::locked()),
-        LocalState::Active | LocalState::Error(_) if init.force_new_cluster => {}
+        LocalState::Active | LocalState::Error(_) if init.force_new_cluster => {
+            requests::check_forced_init(&init)?
+        }
         LocalState::Active | LocalState::Error(_) | LocalState::Locked => {
             return Err(ApiError::already_member());
         }
@@ -124,6 +126,7 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let certificate_pem = spec.ca_config.signing_ca_cert.clone();
     let key_pem = Sensitive::new(std::mem::take(&mut spec.ca_config.signing_ca_key));
     let spec = cluster_spec_from_api(spec, base)?;
+    requests::check_unused_settings(&spec)?;
     check_changed_labels(LabelledObject::Cluster, &cluster.spec.labels, &spec.labels)
         .map_err(|error| ApiError::invalid(error.to_string()))?;
     if unlock_key && !spec.autolock_managers {

@@ -27,6 +27,7 @@ pub fn validate_init(request: InitRequest) -> Result<InitOptions, ApiError> {
         .into());
     }
     let mut spec = cluster_spec_from_api(request.spec, ClusterSpec::default())?;
+    check_unused_settings(&spec)?;
     check_labels(LabelledObject::Cluster, &spec.labels)
         .map_err(|error| ApiError::invalid(error.to_string()))?;
     spec.autolock_managers |= request.auto_lock_managers;
@@ -48,6 +49,37 @@ pub fn validate_init(request: InitRequest) -> Result<InitOptions, ApiError> {
         spec,
         availability: availability(&request.availability)?,
     })
+}
+
+/// Refuses other values than the defaults for Docker's settings that nothing reads. The responses cannot contain warnings.
+pub fn check_unused_settings(spec: &ClusterSpec) -> Result<(), ApiError> {
+    let default = ClusterSpec::default();
+    let settings = [
+        (spec.dispatcher_heartbeat != default.dispatcher_heartbeat, "heartbeat period of the dispatcher"),
+        (spec.election_tick != default.election_tick, "election tick"),
+        (spec.heartbeat_tick != default.heartbeat_tick, "heartbeat tick"),
+    ];
+    match settings.into_iter().find(|(is_changed, _)| *is_changed) {
+        Some((_, name)) => Err(ApiError::invalid(format!(
+            "cannot change the {name}, because it has no effect. Control the detection of failures with --liveness"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Refuses settings in a request with `force_new_cluster`, because the cluster keeps its previous settings.
+pub fn check_forced_init(init: &InitOptions) -> Result<(), ApiError> {
+    let has_defaults = init.spec == ClusterSpec::default()
+        && init.address_pools == [ADDRESS_POOL]
+        && init.subnet_size == SUBNET_SIZE
+        && init.availability == NodeAvailability::default();
+    if has_defaults {
+        return Ok(());
+    }
+    Err(ApiError::invalid(
+        "--force-new-cluster keeps the settings of the cluster and of this node. Omit them, and run `swarm update` or \
+         `swarm node update` afterwards",
+    ))
 }
 
 pub fn validate_join(request: JoinRequest) -> Result<JoinOptions, ApiError> {
@@ -162,6 +194,38 @@ mod tests {
         let apart =
             init_of(r#"{"DefaultAddrPool":[" 10.0.0.0/16 ","10.1.0.0/16","fd00::/20"],"SubnetSize":28}"#);
         assert_eq!(apart.expect("no overlap").address_pools, ["10.0.0.0/16", "10.1.0.0/16", "fd00::/20"]);
+    }
+
+    #[test]
+    fn unused_settings_must_have_their_defaults() {
+        #[rustfmt::skip]
+        let cases = [ // spec, refused setting
+            (r#"{"Dispatcher":{"HeartbeatPeriod":5000000000}}"#,  None),
+            (r#"{"Raft":{"ElectionTick":10,"HeartbeatTick":1}}"#, None),
+            (r#"{"Dispatcher":{"HeartbeatPeriod":9000000000}}"#,  Some("heartbeat period")),
+            (r#"{"Raft":{"ElectionTick":20}}"#,                   Some("election tick")),
+            (r#"{"Raft":{"HeartbeatTick":2}}"#,                   Some("heartbeat tick")),
+        ];
+        for (spec, refused) in cases {
+            let error = init_of(&format!(r#"{{"Spec":{spec}}}"#)).err();
+            assert_eq!(error.is_some(), refused.is_some(), "{spec}");
+            assert!(error.unwrap_or_default().contains(refused.unwrap_or_default()), "{spec}");
+        }
+    }
+
+    #[test]
+    fn force_new_cluster_accepts_no_settings() {
+        #[rustfmt::skip]
+        let cases = [
+            (r#"{"AdvertiseAddr":"eth0","SubnetSize":24,"Availability":"active"}"#, true),
+            (r#"{"AutoLockManagers":true}"#,                                        false),
+            (r#"{"DefaultAddrPool":["10.0.0.0/16"]}"#,                              false),
+            (r#"{"SubnetSize":26}"#,                                                false),
+            (r#"{"Availability":"drain"}"#,                                         false),
+        ];
+        for (json, is_accepted) in cases {
+            assert_eq!(check_forced_init(&init_of(json).expect("valid")).is_ok(), is_accepted, "{json}");
+        }
     }
 
     #[test]
