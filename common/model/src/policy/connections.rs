@@ -162,6 +162,11 @@ impl ConnectionLabels {
     pub fn host_ip(&self, published: u16) -> Option<IpAddr> {
         self.host_ip.get(published).copied().filter(|address| !address.is_unspecified())
     }
+
+    /// Returns the ports in the suffixes of the labels `swarm.host-ip.PORT`.
+    pub fn host_ip_ports(&self) -> impl Iterator<Item = u16> {
+        self.host_ip.ports()
+    }
 }
 
 #[cfg(test)]

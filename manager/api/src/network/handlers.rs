@@ -171,7 +171,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
         ApiErrorKind::NameConflict => rules::name_taken_error(&spec.name),
         _ => error,
     })?;
-    response::created(&NetworkCreated { id: id.to_string(), warning: String::new() })
+    response::created(&NetworkCreated { id: id.to_string(), warning: rules::warnings(&spec).join("\n") })
 }
 
 pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {

@@ -32,6 +32,19 @@ pub fn create(tables: &Tables, id: NetworkId, spec: NetworkSpec) -> Result<Propo
     Ok(ProposedChange::Network(ObjectWrite::create(Network::new(id, spec, subnets))))
 }
 
+/// Returns warnings about settings without an effect. They are not refused, because many Compose files contain them.
+pub fn warnings(spec: &NetworkSpec) -> Vec<String> {
+    // The option `encrypted` is always fulfilled.
+    let options = spec.driver_options.keys().filter(|option| *option != "encrypted");
+    let mut warnings: Vec<String> = options
+        .map(|option| format!("driver option {} has no effect: remove it", shortened(option)))
+        .collect();
+    if spec.ipv6 {
+        warnings.push("IPv6 has no effect on connections: networks forward them over IPv4".into());
+    }
+    warnings
+}
+
 /// Changes the labels of a network. Tasks and containers on the network are not affected.
 pub fn update(network: &Network, request: &UpdateRequest) -> Result<ProposedChange, ApiError> {
     let mut next = network.clone();

@@ -18,6 +18,9 @@ impl StackDraft<'_> {
     /// Adds the change that creates a network, or that updates its labels.
     pub fn network(&mut self, spec: &NetworkSpec) -> Result<(), ApiError> {
         let name = &spec.name;
+        for warning in network_rules::warnings(spec) {
+            self.warn("network", name, &warning);
+        }
         if let Some(network) = self.after.network_by_name(name).cloned() {
             check_member(&object_label("network", name), &network.spec.labels, self.stack)?;
             return self.update_network(&network, spec);

@@ -24,7 +24,7 @@ async fn create_network(api: &TestApi, name: &str, more: Value) -> String {
     }
     let answer = api.post("/v1.41/networks/create", &body.to_string()).await;
     assert_eq!(answer.status, 201, "{}", answer.text);
-    assert_eq!(answer.json()["Warning"], "");
+    assert_eq!(answer.json()["Warning"] != "", body["EnableIPv6"] == true, "{}", answer.text);
     answer.json()["Id"].as_str().expect("the response contains an ID").into()
 }
 

@@ -139,3 +139,18 @@ fn network_in_use_cannot_be_removed() {
     let depends = "ingress network cannot be removed because service shop depends on it";
     assert_eq!(world.remove(3), Err(depends.into()));
 }
+
+#[test]
+fn settings_without_an_effect_cause_warnings() {
+    #[rustfmt::skip]
+    let cases = [ // driver option, IPv6, number of warnings
+        ("encrypted",                     false, 0),
+        ("com.docker.network.driver.mtu", false, 1),
+        ("encrypted",                     true,  1),
+    ];
+    for (option, ipv6, count) in cases {
+        let driver_options = [(option.to_owned(), String::new())].into();
+        let spec = NetworkSpec { driver_options, ipv6, ..NetworkSpec::default() };
+        assert_eq!(warnings(&spec).len(), count, "{option}, {ipv6}");
+    }
+}

@@ -19,6 +19,7 @@ use store::Tables;
 
 use super::{image, name, ports, references};
 use crate::http::error::ApiError;
+use crate::http::request::shortened;
 
 /// Maximum number of replicas of a service, and of completions of a job. Does not apply to global services.
 const SERVICE_TASKS_MAX: u64 = 1_000_000;
@@ -73,6 +74,40 @@ pub fn warnings(tables: &Tables, spec: &ServiceSpec) -> Vec<String> {
     }
     if SlotOrder::is_requested(spec) && SlotOrder::of(spec).is_none() {
         warnings.push("label swarm.order=slots has no effect: it only applies to replicated services".into());
+    }
+    if spec.task.container.privileges.as_ref().is_some_and(|privileges| privileges.credential_spec.is_some())
+    {
+        warnings.push("the credential spec has no effect: it only applies to Windows".into());
+    }
+    warnings.extend(network_warnings(spec));
+    warnings
+}
+
+fn network_warnings(spec: &ServiceSpec) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let networks = &spec.task.networks;
+    let ports = || spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    for option in networks.iter().flat_map(|network| network.driver_options.keys()) {
+        warnings.push(format!("driver option {} of a network has no effect: remove it", shortened(option)));
+    }
+    let policy = spec.policy();
+    for number in policy.connections.host_ip_ports() {
+        if ports().all(|port| port.published != number) {
+            warnings.push(format!(
+                "label swarm.host-ip.{number} has no effect: its suffix must be a published port of the service"
+            ));
+        }
+    }
+    if networks.iter().any(|network| network.target == "host") {
+        let is_mapped = |port: &&PortConfig| {
+            port.mode == PublishMode::Host && port.published != 0 && port.published != port.target
+        };
+        for port in ports().filter(is_mapped) {
+            warnings.push(format!(
+                "published port {} has no effect in the network host: clients must connect to port {}",
+                port.published, port.target
+            ));
+        }
     }
     warnings
 }

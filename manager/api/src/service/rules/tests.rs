@@ -165,6 +165,33 @@ fn settings_without_the_expected_effect_cause_warnings() {
 }
 
 #[test]
+fn unused_settings_cause_warnings() {
+    let networks = |network: Value| with("/TaskTemplate/Networks", json!([network]));
+    let publishing = |mut spec: Value, published: u16, mode: &str| {
+        spec["EndpointSpec"] =
+            json!({"Ports": [{"TargetPort": 80, "PublishedPort": published, "PublishMode": mode}]});
+        spec
+    };
+    let on_host = || networks(json!({"Target": "host"}));
+    let labelled = || with("/Labels", json!({"swarm.host-ip.80": "127.0.0.1"}));
+    let credentials = json!({"CredentialSpec": {"File": "a"}});
+    #[rustfmt::skip]
+    let cases = [ // spec, start of the warning
+        (with("/TaskTemplate/ContainerSpec/Privileges", credentials), Some("the credential spec")),
+        (networks(json!({"Target": "n", "DriverOpts": {"a": "1"}})),  Some("driver option a")),
+        (publishing(labelled(), 8080, "ingress"),                     Some("label swarm.host-ip.80")),
+        (publishing(labelled(), 80, "ingress"),                       None),
+        (publishing(on_host(), 8080, "host"),                         Some("published port 8080")),
+        (publishing(on_host(), 80, "host"),                           None),
+    ];
+    for (spec, start) in cases {
+        let warned = warnings(&Tables::default(), &read(spec).expect("valid spec"));
+        assert_eq!(warned.len(), usize::from(start.is_some()), "{warned:?}");
+        assert!(start.is_none_or(|start| warned[0].starts_with(start)), "{warned:?}");
+    }
+}
+
+#[test]
 fn the_number_of_placement_preferences_is_limited() {
     let preferences = vec![json!({"Spread": {"SpreadDescriptor": "node.labels.a"}}); 17];
     let spec = create_of(with("/TaskTemplate/Placement", json!({"Preferences": preferences})));
