@@ -56,6 +56,9 @@ pub fn network_spec_from_api(request: api::CreateRequest) -> Result<NetworkSpec,
             what: "a cluster network with --config-only or --config-from",
         });
     }
+    if request.scope == "local" {
+        return Err(ConvertError::Unsupported { what: "an overlay network with the scope local" });
+    }
     let ipam = request.ipam.unwrap_or_default();
     if !matches!(ipam.driver.as_str(), "" | IPAM_DRIVER) {
         return Err(ConvertError::Unsupported { what: "an IPAM driver other than default" });
@@ -211,6 +214,7 @@ mod tests {
             (config(r#"{"Subnet":"10.0.0.0/24","Gateway":"one"}"#),       "ipam configuration: invalid gateway one"),
             (config(r#"{"Subnet":"10.0.0.0/24","AuxiliaryAddresses":{"a":"b"}}"#), "ipam configuration: invalid auxiliary address b"),
             (r#"{"Name":"n1","ConfigOnly":true}"#.into(),                 "a cluster network with --config-only or --config-from is not supported in this version yet"),
+            (r#"{"Name":"n1","Scope":"local"}"#.into(),                   "an overlay network with the scope local is not supported in this version yet"),
             (r#"{"Name":"n1","IPAM":{"Driver":"mine"}}"#.into(),          "an IPAM driver other than default is not supported in this version yet"),
         ];
         for (json, expected) in cases {
