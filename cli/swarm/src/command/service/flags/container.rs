@@ -63,7 +63,7 @@ pub struct ContainerFlags {
     pub log_driver: Option<String>,
 
     /// Logging driver options (can be repeated)
-    #[arg(long = "log-opt", value_name = "KEY=VALUE", value_parser = option)]
+    #[arg(long = "log-opt", value_name = "KEY=VALUE", value_parser = option, requires = "log_driver")]
     pub log_options: Vec<(String, String)>,
 
     /// Service container isolation mode (Windows only)
@@ -115,8 +115,7 @@ impl ContainerFlags {
             container.privileges.get_or_insert_default().credential_spec = credential_spec.to_spec();
         }
         update_capabilities(container, &self.cap_add, &self.cap_drop);
-        // As in Docker, `--log-opt` has no effect without `--log-driver`. A new driver replaces all previous options,
-        // because they depend on the driver.
+        // A new driver replaces all previous options, because they depend on the driver.
         if let Some(driver) = self.log_driver.clone().filter(|driver| !driver.is_empty()) {
             let options = self.log_options.iter().cloned().collect();
             spec.task_template.log_driver = Some(Driver { name: driver, options });
