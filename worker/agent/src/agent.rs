@@ -309,19 +309,15 @@ impl AgentHandle {
         running.map(|(task, entry)| (*task, entry.desired.borrow().spec.networks.clone())).collect()
     }
 
-    /// Returns `true` if a task of this node that has not ended publishes the port in host mode.
-    pub(crate) fn has_host_port(&self, protocol: PortProtocol, port: u16) -> bool {
-        let table = self.shared.table();
-        let mut running = table.entries.values().filter(|entry| !entry.state().is_final());
-        running.any(|entry| {
-            entry
-                .status
-                .borrow()
-                .ports
-                .iter()
-                .flatten()
-                .any(|own| (own.protocol, own.published) == (protocol, port))
-        })
+    /// Returns the ports that the tasks of this node publish in host mode.
+    pub(crate) fn host_ports(&self) -> Vec<(PortProtocol, u16)> {
+        let mut ports = Vec::new();
+        for entry in self.shared.table().entries.values().filter(|entry| !entry.state().is_final()) {
+            ports.extend(
+                entry.status.borrow().ports.iter().flatten().map(|own| (own.protocol, own.published)),
+            );
+        }
+        ports
     }
 
     /// Returns the runtime that runs the task.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::node::{NodeProblem, NodeProblemKind};
+use model::object::ports::PortProtocol;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
@@ -41,7 +42,10 @@ pub(super) async fn follow(inner: Arc<MeshState>, address: IpAddr, bridge: watch
     let mut listeners = inner.listeners.subscribe();
     let mut probe = None;
     loop {
-        let published = published_ports(&listeners.borrow_and_update());
+        let mut published = published_ports(&listeners.borrow_and_update());
+        let of_tasks = inner.agent.host_ports().into_iter();
+        published.extend(of_tasks.map(|(protocol, port)| PublishedPort { protocol, port, address: None }));
+        published.retain(|port| port.protocol != PortProtocol::Sctp);
         let closed = closed_ports(&inner, &mut probe, address, &published).await.unwrap_or_else(|error| {
             debug!(error = format!("{error:#}"), "could not check the firewall for published ports");
             Vec::new()

@@ -28,6 +28,9 @@ const DELIVERY_TIME: Duration = Duration::from_millis(200);
 /// No connection is accepted, so each attempt only has to send its first packet.
 const CONNECT_WAIT: Duration = Duration::from_millis(1);
 
+/// Shows whether the packets of the probe reach the rules for input. No rule before these should concern this port.
+const CONTROL_PORT: PublishedPort = PublishedPort { protocol: PortProtocol::Udp, port: 9, address: None };
+
 /// A network namespace with a link to this node. The kernel deletes both when the namespace is closed.
 pub struct PortProbe {
     namespace: File,
@@ -78,12 +81,12 @@ impl PortProbe {
         if let Some(closed) = self.check(address, ports).await? {
             return Ok(closed);
         }
-        // With a strict `rp_filter`, the kernel drops the redirected packets before any firewall sees them.
+        // A strict `rp_filter` drops the redirected packets, because their source belongs to another interface.
         tc(&format!("qdisc delete dev {} ingress", self.name)).await?;
         Ok(self.check(address, ports).await?.unwrap_or_default())
     }
 
-    /// Returns `None` if no packet has arrived.
+    /// Returns `None` if the packets were dropped because of their source address.
     async fn check(
         &self,
         address: IpAddr,
@@ -92,7 +95,7 @@ impl PortProbe {
         let name = &self.name;
         nft::apply(&rules(name, self.probe_address)).await?;
         let listed = async {
-            self.send(address, ports).await?;
+            self.send(address, ports.iter().copied().chain([CONTROL_PORT]).collect()).await?;
             tokio::time::sleep(DELIVERY_TIME).await;
             program::run(Command::new("nft").args(["--json", "list", "table", "ip", name]), "nftables", "")
                 .await
@@ -106,14 +109,12 @@ impl PortProbe {
             set.and_then(|set| set["elem"].as_array())
                 .is_some_and(|elements| elements.contains(&port.port.into()))
         };
-        let arrived: Vec<_> = ports.iter().filter(|port| contains("arrived", port)).copied().collect();
-        let closed = arrived.iter().filter(|port| !contains("passed", port)).copied();
-        Ok((!arrived.is_empty()).then(|| closed.collect()))
+        let closed = ports.iter().filter(|port| contains("arrived", port) && !contains("passed", port));
+        Ok(contains("routed", &CONTROL_PORT).then(|| closed.copied().collect()))
     }
 
-    async fn send(&self, address: IpAddr, ports: &BTreeSet<PublishedPort>) -> std::io::Result<()> {
+    async fn send(&self, address: IpAddr, ports: Vec<PublishedPort>) -> std::io::Result<()> {
         let namespace = self.namespace.try_clone()?;
-        let ports = ports.clone();
         let address = Some(address).filter(|address| address.is_ipv4() && !address.is_unspecified());
         let address = address.unwrap_or(self.node_address.into());
         in_own_thread(move || {
@@ -156,20 +157,30 @@ async fn redirect_to_default_interface(link: &str) -> anyhow::Result<()> {
 }
 
 fn rules(name: &str, source: Ipv4Addr) -> String {
-    let stage = |stage: &str, priority: i32, verdict: &str| {
-        format!(
-            "set {stage}_tcp {{ type inet_service; flags dynamic; }}
-set {stage}_udp {{ type inet_service; flags dynamic; }}
-chain {stage} {{ type filter hook input priority {priority};
-ip saddr {source} add @{stage}_tcp {{ tcp dport }} {verdict}
-ip saddr {source} add @{stage}_udp {{ udp dport }} {verdict}
-}}
-"
-        )
-    };
-    let arrived = stage("arrived", -10_000, "accept");
-    let passed = stage("passed", 10_000, "drop");
-    format!("{}table ip {name} {{\n{arrived}{passed}}}\n", nft::delete_table("ip", name))
+    let mut rules = String::new();
+    for stage in ["arrived", "routed", "passed"] {
+        for protocol in ["tcp", "udp"] {
+            rules += &format!("set {stage}_{protocol} {{ type inet_service; flags dynamic; }}\n");
+        }
+    }
+    // The engine forwards the ports with the mode `host` to their containers, and translates them before.
+    #[rustfmt::skip]
+    let chains = [ // stage, hook, priority, port, verdict
+        ("arrived", "prerouting", -10_000, "th dport",              "accept"),
+        ("routed",  "input",      -10_000, "th dport",              "accept"),
+        ("passed",  "input",      10_000,  "th dport",              "drop"),
+        ("passed",  "forward",    10_000,  "ct original proto-dst", "drop"),
+    ];
+    for (stage, hook, priority, port, verdict) in chains {
+        rules += &format!("chain {stage}_{hook} {{ type filter hook {hook} priority {priority};\n");
+        for protocol in ["tcp", "udp"] {
+            rules += &format!(
+                "ip saddr {source} meta l4proto {protocol} add @{stage}_{protocol} {{ {port} }} {verdict}\n"
+            );
+        }
+        rules += "}\n";
+    }
+    format!("{}table ip {name} {{\n{rules}}}\n", nft::delete_table("ip", name))
 }
 
 #[cfg(test)]
@@ -194,6 +205,28 @@ mod tests {
         );
         nft::apply(&nft::delete_table("inet", "other")).await.unwrap();
         assert_eq!(probe.closed_ports(any, &ports).await.unwrap(), []);
+    }
+
+    #[tokio::test]
+    #[ignore = "needs root"]
+    async fn rules_before_the_routing_and_for_forwarded_ports_apply() {
+        unshare(CloneFlags::CLONE_NEWNET).expect("root can create a network namespace");
+        std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
+        let bridge =
+            "link add engine type veth peer name container\nlink set container up\nlink set engine up
+            address add 172.17.0.1/16 dev engine";
+        ip(Command::new("ip"), bridge).await.unwrap();
+        let firewall = "table ip other {
+            chain raw { type filter hook prerouting priority -300; tcp dport 80 drop; }
+            chain engine { type nat hook prerouting priority -100; tcp dport { 82, 83 } dnat to 172.17.0.2:8000; }
+            chain user { type filter hook forward priority 0; meta l4proto tcp ct original proto-dst 82 drop; }
+        }";
+        nft::apply(firewall).await.unwrap();
+        let port = |port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None };
+        let probe = PortProbe::create(NodeId(1)).await.unwrap();
+        let found =
+            probe.closed_ports(Ipv4Addr::UNSPECIFIED.into(), &[80, 81, 82, 83].map(port).into()).await;
+        assert_eq!(found.unwrap(), [80, 82].map(port));
     }
 
     #[tokio::test]
