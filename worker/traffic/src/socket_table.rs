@@ -180,13 +180,14 @@ fn read_tables(protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
         .collect()
 }
 
-/// Returns the ports on which the network namespace of a process accepts TCP connections. A listener on a loopback address
-/// only counts `with_loopback`.
-pub fn open_ports(process: i64, with_loopback: bool) -> BTreeSet<u16> {
+/// Returns the ports on which the network namespace of a process accepts connections or datagrams. A socket on a loopback
+/// address only counts `with_loopback`.
+pub fn open_ports(process: i64, protocol: PortProtocol, with_loopback: bool) -> BTreeSet<u16> {
+    let read = if protocol == PortProtocol::Tcp { read_listeners } else { read_table };
     let mut open = BTreeSet::new();
-    for name in ["tcp", "tcp6"] {
-        let table = read_listeners(&format!("/proc/{process}/net/{name}")).unwrap_or_default();
-        let sockets = with_ports(&table, PortProtocol::Tcp);
+    for version in ["", "6"] {
+        let table = read(&format!("/proc/{process}/net/{protocol}{version}")).unwrap_or_default();
+        let sockets = with_ports(&table, protocol);
         let reachable = sockets.filter(|(_, socket)| with_loopback || !socket.address.is_loopback());
         open.extend(reachable.map(|(port, _)| port));
     }
@@ -264,7 +265,7 @@ mod tests {
             let listener = std::net::TcpListener::bind(address).unwrap();
             let port = listener.local_addr().unwrap().port();
             assert_eq!(
-                usize::from(open_ports(std::process::id().into(), false).contains(&port)),
+                usize::from(open_ports(std::process::id().into(), PortProtocol::Tcp, false).contains(&port)),
                 expected,
                 "{address}"
             );

@@ -19,17 +19,18 @@ pub struct TaskProcess {
     pub ports: ExpectedPorts,
 }
 
-/// The TCP ports on which the clients of a task expect it to listen.
+/// The ports on which the clients of a task expect it to listen. All but `published_udp` are TCP ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExpectedPorts {
     pub routed: Vec<u16>,
     pub published: Vec<u16>,
+    pub published_udp: Vec<u16>,
     /// The highest number of open ports in the stored status of the task, which outlives a restart of the daemon.
     pub open_before: usize,
 }
 
 impl ExpectedPorts {
-    /// Returns the routed ports first.
+    /// Returns the TCP ports, the routed ones first.
     pub fn all(&self) -> impl Iterator<Item = u16> {
         self.routed.iter().chain(&self.published).copied()
     }
@@ -63,10 +64,14 @@ impl AgentHandle {
                     .or(checked)
                     .unwrap_or(route.port)
             });
-            let published = desired.spec.ports.iter().filter(|port| port.protocol == PortProtocol::Tcp);
+            let published = |protocol| {
+                let ports = desired.spec.ports.iter().filter(|port| port.protocol == protocol);
+                ports.map(|port| port.target).collect()
+            };
             let ports = ExpectedPorts {
                 routed: routed.collect(),
-                published: published.map(|port| port.target).collect(),
+                published: published(PortProtocol::Tcp),
+                published_udp: published(PortProtocol::Udp),
                 open_before: status.open_ports.into(),
             };
             Some(TaskProcess { task: *task, pid, group_name, is_container, ports })

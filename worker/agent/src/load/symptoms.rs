@@ -7,6 +7,7 @@ use std::fs;
 
 use model::limits::LOAD_VALID_TIME;
 use model::object::TaskId;
+use model::object::ports::PortProtocol;
 use model::wire::evidence::{NodeEvidence, PortRefusal, RefusalKind, TaskSymptom};
 use traffic::load::{MeshTraffic, RefusingPort};
 use traffic::socket_table;
@@ -32,6 +33,8 @@ struct ExaminedTask {
     open: BTreeSet<u16>,
     /// All ports on which the task has listened.
     opened: BTreeSet<u16>,
+    /// The published UDP ports that the task has opened.
+    opened_udp: BTreeSet<u16>,
     has_had_clients: bool,
 }
 
@@ -91,12 +94,28 @@ impl ExaminedTask {
             let of_task = ports.all().chain(refusing.iter().map(|refusing| refusing.port));
             open_among(*pid, of_task.collect())
         } else {
-            socket_table::open_ports((*pid).into(), false)
+            socket_table::open_ports((*pid).into(), PortProtocol::Tcp, false)
         };
         self.opened.extend(&self.open);
+        if let Some(port) = self.closed_udp_port(process, is_on_host) {
+            return Some(TaskSymptom::PortClosed(port));
+        }
         // A process can listen on another number than its target port, so only a port that it has closed is a symptom.
         self.port_symptom(ports)
             .filter(|symptom| *is_container || matches!(symptom, TaskSymptom::PortClosed(_)))
+    }
+
+    fn closed_udp_port(
+        &mut self,
+        TaskProcess { pid, ports, .. }: &TaskProcess,
+        is_on_host: bool,
+    ) -> Option<u16> {
+        if ports.published_udp.is_empty() {
+            return None;
+        }
+        let open = socket_table::open_ports((*pid).into(), PortProtocol::Udp, is_on_host);
+        self.opened_udp.extend(ports.published_udp.iter().filter(|port| open.contains(port)));
+        self.opened_udp.difference(&open).next().copied()
     }
 
     /// Many services publish ports that their program never opens. Such a port is only a symptom if nothing shows that the
@@ -131,7 +150,7 @@ impl ExaminedTask {
 /// Returns those of `ports` that are open in the network namespace of the node.
 fn open_among(process: i32, mut ports: BTreeSet<u16>) -> BTreeSet<u16> {
     if !ports.is_empty() {
-        let open = socket_table::open_ports(process.into(), true);
+        let open = socket_table::open_ports(process.into(), PortProtocol::Tcp, true);
         ports.retain(|port| open.contains(port));
     }
     ports
@@ -157,7 +176,7 @@ mod tests {
             (vec![],   vec![80, 443], 2, vec![443],     vec![443], Some(PortClosed(80))),
         ];
         for (routed, published, open_before, opened, open, expected) in cases {
-            let ports = ExpectedPorts { routed, published, open_before };
+            let ports = ExpectedPorts { routed, published, open_before, ..ExpectedPorts::default() };
             assert_eq!(examined(&opened, &open).port_symptom(&ports), expected, "{ports:?}");
         }
     }
@@ -179,6 +198,24 @@ mod tests {
             let refusal = task.refusal(&RefusingPort { port: 80, age: Duration::from_secs(age) });
             assert_eq!(refusal.map(|refusal| refusal.kind), expected, "{opened:?} {open:?}");
         }
+    }
+
+    #[test]
+    fn published_udp_port_must_stay_open() {
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let port = socket.local_addr().unwrap().port();
+        let process = TaskProcess {
+            task: TaskId(1),
+            pid: std::process::id() as i32,
+            group_name: "no control group has this name".into(),
+            is_container: false,
+            ports: ExpectedPorts { published_udp: vec![1, port], ..ExpectedPorts::default() },
+        };
+        let mut task = ExaminedTask::default();
+        let mut examine = || task.examine(&process, &[], &CgroupHierarchies::parse(""));
+        assert_eq!(examine(), None);
+        drop(socket);
+        assert_eq!(examine(), Some(TaskSymptom::PortClosed(port)));
     }
 
     fn examined(opened: &[u16], open: &[u16]) -> ExaminedTask {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use model::object::TaskState;
+use model::object::ports::PortProtocol;
 use traffic::socket_table;
 
 use super::TaskRunner;
@@ -60,7 +61,8 @@ impl TaskRunner {
                 let wanted = ports.len();
                 let check = tokio::task::spawn_blocking(move || {
                     let processes = container_processes(&id, Some(pid));
-                    let open = socket_table::open_ports((*processes.first()?).into(), false);
+                    let open =
+                        socket_table::open_ports((*processes.first()?).into(), PortProtocol::Tcp, false);
                     Some(ports.iter().filter(|port| open.contains(port)).count())
                 });
                 let count = check.await.unwrap_or_default();
