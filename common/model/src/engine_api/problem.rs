@@ -21,6 +21,8 @@ document! {
         pub since: String,
 
         when_set:
+        /// Distinguishes problems with the same kind and object, such as the blocked ports of a node.
+        pub subject: String,
         /// Consequences, or further numbers: `Its 4 tasks moved to other nodes`.
         pub effect: String,
         /// The command that inspects or solves the problem. Words in capitals, such as `IMAGE`, are placeholders.

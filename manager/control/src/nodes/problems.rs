@@ -238,7 +238,11 @@ fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Prob
         };
         let since = node.status.problems_since.get(&reported.kind).copied().unwrap_or_default();
         let summary = capitalized(&reported.text);
-        Some(Problem { severity, summary, ..problem(tables, node, kind, since) })
+        let subject = match reported.kind {
+            NodeProblemKind::ClosedPort(protocol, port) => format!("{port}-{protocol}"),
+            _ => String::new(),
+        };
+        Some(Problem { severity, summary, subject, ..problem(tables, node, kind, since) })
     })
 }
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
+use model::object::node::{NodeProblem, NodeProblemKind};
 use model::object::notification::{NotificationFormat, NotificationTarget};
+use model::object::ports::PortProtocol;
 use model::object::sensitive::Sensitive;
 use model::object::service::{UpdateState, UpdateStatus};
 use model::object::{ClusterId, NodeId, NotificationTargetId, Service, ServiceId, ServiceSpec};
@@ -78,6 +80,24 @@ fn lost_node_with_many_services_causes_one_message() {
     };
     let expected = ["50: Error: node x2, and 50 more", "120: Resolved: node x2, and 50 more"];
     assert_eq!(titles(&TestView::new(1, 1), &[], problems), expected);
+}
+
+#[test]
+fn each_blocked_port_of_a_node_causes_a_message() {
+    let problems = |at| {
+        let mut view = TestView::new(1, 1);
+        let ports = [8085, 80].into_iter().take(if at < 100 { 1 } else { 2 });
+        let closed = ports.map(|port| NodeProblem {
+            kind: NodeProblemKind::ClosedPort(PortProtocol::Tcp, port),
+            text: "blocked".into(),
+        });
+        view.node(2, |node| node.description.as_mut().unwrap().problems = closed.collect());
+        view.problems(crate::nodes::problems::problems)
+    };
+    assert_eq!(
+        titles(&TestView::new(1, 1), &[], problems),
+        ["15: Warning: node n2", "115: Warning: node n2"]
+    );
 }
 
 #[test]

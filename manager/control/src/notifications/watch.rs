@@ -35,7 +35,7 @@ struct ProblemSighting {
 
 /// Identifies a problem, although its texts and numbers change.
 pub fn key(problem: &Problem) -> String {
-    format!("{}/{}", problem.kind, problem.object.id)
+    format!("{}{}/{}", problem.kind, problem.subject, problem.object.id)
 }
 
 impl ProblemWatch {
