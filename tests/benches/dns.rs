@@ -72,6 +72,7 @@ fn settings() -> DnsSettings {
         resolv_conf: RESOLV_CONF.into(),
         mesh: None,
         resolver_port: RESOLVER_PORT,
+        drops: Default::default(),
         rate: QueryRate { per_second: u32::MAX, at_once: u32::MAX },
         random: Box::new(SystemRandom),
         clock: Arc::new(SystemClock),

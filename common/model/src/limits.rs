@@ -284,7 +284,8 @@ pub const MESH_ENDPOINT_WAIT: Duration = Duration::from_secs(10);
 /// Maximum size of a node's response to a request for a connection to one of its tasks, including the reason for a
 /// rejection.
 pub const MESH_ANSWER_BYTES_MAX: usize = 4 << 10;
-/// How long one side of a mesh connection can stop reading while data waits for it. Then the connection is closed.
+/// How long one side of a connection to a published port or a route can stop reading while data waits for it. Then the
+/// connection is reset.
 pub const MESH_STALL_MAX: Duration = Duration::from_secs(5 * 60);
 /// Pause after a connection or datagram could not be accepted, usually because the machine lacks a resource
 /// temporarily.
@@ -292,6 +293,8 @@ pub const MESH_ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long a UDP client stays assigned to the same task while neither side sends datagrams. After that, its next
 /// datagram can go to another task.
 pub const MESH_UDP_IDLE_MAX: Duration = Duration::from_secs(60);
+/// How long a task can take to respond to a datagram of another task.
+pub const MESH_LATE_RESPONSE_WAIT: Duration = Duration::from_secs(120);
 /// Maximum number of network problems that a node reports in its description.
 pub const MESH_PROBLEMS_MAX: usize = 20;
 /// Maximum size of a DNS query from a task. Typical queries have about a hundred bytes.

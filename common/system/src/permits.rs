@@ -15,6 +15,7 @@ pub struct PermitPool<K: Ord> {
 pub struct PoolPermit<K: Ord + Clone> {
     pool: Arc<PermitPool<K>>,
     key: K,
+    count: usize,
 }
 
 impl<K: Ord + Clone> PermitPool<K> {
@@ -30,24 +31,29 @@ impl<K: Ord + Clone> PermitPool<K> {
 
     /// Returns a permit for `key`, or `None` if the key or the pool has no permit left.
     pub fn try_acquire(self: &Arc<Self>, key: &K) -> Option<PoolPermit<K>> {
+        self.try_acquire_many(key, 1)
+    }
+
+    /// Like `try_acquire`, for `count` permits that are returned together. `count` must not be zero.
+    pub fn try_acquire_many(self: &Arc<Self>, key: &K, count: usize) -> Option<PoolPermit<K>> {
         let mut taken = self.taken.lock().expect("no holder panics");
         let (all, by_key) = &mut *taken;
         let here = by_key.get(key).copied().unwrap_or(0);
-        if *all >= self.max || here >= self.per_key_max {
+        if *all + count > self.max || here + count > self.per_key_max {
             return None;
         }
-        *all += 1;
-        by_key.insert(key.clone(), here + 1);
-        Some(PoolPermit { pool: self.clone(), key: key.clone() })
+        *all += count;
+        by_key.insert(key.clone(), here + count);
+        Some(PoolPermit { pool: self.clone(), key: key.clone(), count })
     }
 }
 
 impl<K: Ord + Clone> Drop for PoolPermit<K> {
     fn drop(&mut self) {
         let mut taken = self.pool.taken.lock().expect("no holder panics");
-        taken.0 -= 1;
+        taken.0 -= self.count;
         match taken.1.get_mut(&self.key) {
-            Some(here) if *here > 1 => *here -= 1,
+            Some(here) if *here > self.count => *here -= self.count,
             _ => drop(taken.1.remove(&self.key)),
         }
     }

@@ -8,7 +8,6 @@ use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::Acceptor;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 
 use super::tls::TlsIo;
@@ -56,10 +55,10 @@ impl DomainTls {
 }
 
 /// A connection whose client has begun the handshake. The caller must limit the time of each step.
-pub struct DomainHandshake(StartHandshake<TcpStream>);
+pub struct DomainHandshake<S>(StartHandshake<S>);
 
-impl DomainHandshake {
-    pub async fn begin(stream: TcpStream) -> io::Result<Self> {
+impl<S: TlsIo + 'static> DomainHandshake<S> {
+    pub async fn begin(stream: S) -> io::Result<Self> {
         LazyConfigAcceptor::new(Acceptor::default(), stream).await.map(Self)
     }
 

@@ -7,6 +7,7 @@
 //! Not here: the streams on these connections (`mux`), and whether a node was removed, which the caller checks.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use model::identity::certificate::certificates_from_pem;
@@ -22,7 +23,7 @@ use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CipherSuite, DistinguishedName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Peer;
@@ -36,7 +37,10 @@ const READ_BYTES: usize = 64 << 10;
 /// Idle time in seconds after which the kernel checks that the peer still exists, and interval of these checks.
 const KEEPALIVE_SECONDS: u32 = 10;
 /// Time in milliseconds after which a connection fails if the peer acknowledges nothing.
-const SILENCE_MS_MAX: u32 = 30_000;
+const SILENCE_MS_MAX: u32 = 120_000;
+/// Maximum size of the data in one packet. With the headers of IPv6 and TCP, such packets fit into the smallest MTU that VPNs
+/// use, 1,280 bytes. The kernel cannot find a smaller MTU itself if a router drops its ICMP messages.
+const SEGMENT_BYTES_MAX: u32 = 1_220;
 /// Size of the data of a probe between nodes. It fills a packet even in networks with jumbo frames.
 const ECHO_BYTES: usize = 9_000;
 
@@ -120,7 +124,7 @@ impl TrafficTls {
 
     /// Connects to the traffic process of `peer`, and waits until it has confirmed the purpose.
     pub async fn connect(&self, peer: Peer, purpose: LinkPurpose) -> io::Result<Box<dyn TlsIo>> {
-        self.handshake(TcpStream::connect(peer.addr).await?, peer, purpose).await
+        self.handshake(connect_tcp(peer.addr).await?, peer, purpose).await
     }
 
     /// Sends and receives large packets on a new TCP connection to `peer`.
@@ -167,6 +171,13 @@ impl TrafficTls {
         };
         Ok(RequestedLink { from: peer_node(io.get_ref().1)?, purpose, io: Box::new(io) })
     }
+}
+
+/// Opens a TCP connection to another node. The limit for the size of its packets applies to both directions.
+pub async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    setsockopt(&socket, sockopt::TcpMaxSeg, &SEGMENT_BYTES_MAX)?;
+    socket.connect(address).await
 }
 
 fn prepare(stream: TcpStream) -> io::Result<BufReader<TcpStream>> {

@@ -34,16 +34,24 @@ impl TrafficRelays {
 
     /// Rejects new connections to the task, and waits until all open ones have ended or the time is up. Returns the
     /// number of connections that are still open.
-    pub async fn drain(&self, task: TaskId, time: Duration) -> usize {
+    pub async fn drain(&self, task: TaskId, time: Duration, has_substitute: bool) -> usize {
         let relays = self.connected().await;
-        let request = TrafficRequest::Drain { task, time };
+        let request = TrafficRequest::Drain { task, time, has_substitute };
         let wait = time.saturating_add(TRAFFIC_ANSWER_WAIT);
         let open = join_all(relays.iter().map(|relay| orders::ask(relay, &request, wait))).await;
         open.into_iter().flatten().fold(0, usize::saturating_add)
     }
 
     pub(crate) async fn ask<T: DeserializeOwned>(&self, request: TrafficRequest) -> Option<T> {
-        orders::ask(self.connected().await.last()?, &request, TRAFFIC_ANSWER_WAIT).await
+        self.ask_within(request, TRAFFIC_ANSWER_WAIT).await
+    }
+
+    pub(crate) async fn ask_within<T: DeserializeOwned>(
+        &self,
+        request: TrafficRequest,
+        wait: Duration,
+    ) -> Option<T> {
+        orders::ask(self.connected().await.last()?, &request, wait).await
     }
 
     /// Lets the traffic process serve a mesh stream that the daemon has received.

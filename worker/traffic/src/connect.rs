@@ -29,8 +29,9 @@ use super::balancer::TaskLoad;
 use super::failing::TaskAttempt;
 use super::links::OpenLink;
 use super::orders::{self, DaemonRequest};
+use super::progress::Progress;
 use super::serve::{self, DialedTask};
-use super::shares::SocketShare;
+use super::shares::ResourceShare;
 use super::stats::CountedConnection;
 use crate::orders::MeshSender;
 use crate::table::{MeshRoute, Reachability};
@@ -70,8 +71,13 @@ enum ConnectFailure {
 impl TrafficState {
     /// Reserves a socket for a client's connection to a service. Returns `None` if the service or the client already
     /// has too many open connections.
-    pub(crate) fn admit(&self, way: MeshRoute, client: SocketAddr) -> Option<SocketShare> {
-        let share = self.shares.take(way.service, client.ip());
+    pub(crate) fn admit(
+        &self,
+        way: MeshRoute,
+        client: SocketAddr,
+        progress: Arc<Progress>,
+    ) -> Option<ResourceShare> {
+        let share = self.shares.take(way.service, client.ip(), progress);
         if share.is_none() {
             self.stats.arrived.failed(way.service);
         }
@@ -85,7 +91,7 @@ impl TrafficState {
         way: MeshRoute,
         client: SocketAddr,
         arrived: Instant,
-        share: &SocketShare,
+        share: &ResourceShare,
     ) -> Option<TaskConnection> {
         self.connect_first(way, client, arrived, share, None).await
     }
@@ -96,7 +102,7 @@ impl TrafficState {
         way: MeshRoute,
         client: SocketAddr,
         arrived: Instant,
-        share: &SocketShare,
+        share: &ResourceShare,
         first: Option<RoutedEndpoint>,
     ) -> Option<TaskConnection> {
         let outlet = self.find_outlet(way, client, arrived, share, first).await;
@@ -111,7 +117,7 @@ impl TrafficState {
         way: MeshRoute,
         client: SocketAddr,
         arrived: Instant,
-        share: &SocketShare,
+        share: &ResourceShare,
         mut first: Option<RoutedEndpoint>,
     ) -> Option<TaskConnection> {
         let started = Instant::now();
@@ -131,6 +137,9 @@ impl TrafficState {
                     match self.request_connection(&endpoint, way, client).await {
                         Ok(end) => {
                             self.record_connection(way, endpoint.task, false);
+                            if endpoint.node != self.node {
+                                share.progress.remote.get_or_init(|| (&endpoint).into());
+                            }
                             let tally =
                                 self.stats.arrived.opened(way.service, endpoint.task, arrived.elapsed());
                             return Some(TaskConnection { end, busy, tally });

@@ -7,25 +7,19 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek};
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 
-use nix::sys::socket::{
-    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, send, socket,
-};
+use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, recv, send};
 use nix::sys::time::TimeVal;
+
+use crate::netlink::{self, NESTED, REQUEST, attribute, find};
 
 /// Maximum size of the kernel's response to a conntrack query for one connection.
 const CONNTRACK_ANSWER_BYTES_MAX: usize = 8 << 10;
 
 /// Asks the kernel for the original destination of datagrams from `from`. The kernel has redirected them to `at`.
 pub fn query_original_destination(from: SocketAddrV4, at: SocketAddrV4) -> io::Result<SocketAddrV4> {
-    let kernel: OwnedFd = socket(
-        AddressFamily::Netlink,
-        SockType::Raw,
-        SockFlag::SOCK_CLOEXEC,
-        SockProtocol::NetlinkNetFilter,
-    )?;
-    bind(kernel.as_raw_fd(), &NetlinkAddr::new(0, 0))?;
+    let kernel = netlink::open(SockFlag::empty())?;
     // Timeout for the kernel's response. The kernel normally responds immediately, but a missing response must not
     // block the thread.
     let limit = TimeVal::new(1, 0);
@@ -59,15 +53,10 @@ fn destination_in(line: &str, from: SocketAddrV4, at: SocketAddrV4) -> Option<So
     (direction()? == (at, from)).then_some(destination)
 }
 
-const HEADER_BYTES: usize = 16;
-/// Size of the netfilter header: address family, version and resource ID.
-const SUBHEADER_BYTES: usize = 4;
 /// Netlink message types of the subsystem `NFNL_SUBSYS_CTNETLINK`: the request for a connection tracking entry
 /// (`IPCTNL_MSG_CT_GET`) and its response (`IPCTNL_MSG_CT_NEW`).
 const GET: u16 = 1 << 8 | 1;
 const ENTRY: u16 = 1 << 8;
-const REQUEST: u16 = 1;
-const NESTED: u16 = 0x8000;
 const UDP: u8 = 17;
 /// Netlink attribute types of a connection tracking entry, of its address tuples, and of their IP and protocol parts.
 const TUPLE_ORIG: u16 = 1;
@@ -94,46 +83,15 @@ fn question(from: SocketAddrV4, at: SocketAddrV4) -> Vec<u8> {
     .concat();
     let tuple = [attribute(TUPLE_IP | NESTED, &addresses), attribute(TUPLE_PROTO | NESTED, &ports)].concat();
     let family = AddressFamily::Inet as i32 as u8;
-    let body = [vec![family, 0, 0, 0], attribute(TUPLE_REPLY | NESTED, &tuple)].concat();
-    let length = (HEADER_BYTES + body.len()) as u32;
-    let mut message = length.to_ne_bytes().to_vec();
-    message.extend([GET.to_ne_bytes(), REQUEST.to_ne_bytes()].concat());
-    message.extend([1u32.to_ne_bytes(), 0u32.to_ne_bytes()].concat());
-    message.extend(body);
-    message
-}
-
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = (4 + value.len()) as u16;
-    let mut bytes = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
-    bytes.extend(value);
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
-    bytes
+    netlink::message(GET, REQUEST, [family, 0, 0, 0], &attribute(TUPLE_REPLY | NESTED, &tuple))
 }
 
 /// Parses the original destination in the kernel's response.
 fn origin(answer: &[u8]) -> Option<SocketAddrV4> {
-    let kind = u16::from_ne_bytes(answer.get(4..6)?.try_into().ok()?);
-    if kind != ENTRY {
-        return None;
-    }
-    let tuple = find(answer.get(HEADER_BYTES + SUBHEADER_BYTES..)?, TUPLE_ORIG)?;
+    let tuple = find(netlink::attributes_of(answer, ENTRY)?, TUPLE_ORIG)?;
     let address: [u8; 4] = find(find(tuple, TUPLE_IP)?, IP_DESTINATION)?.try_into().ok()?;
     let port: [u8; 2] = find(find(tuple, TUPLE_PROTO)?, PROTO_DESTINATION)?.try_into().ok()?;
     Some(SocketAddrV4::new(Ipv4Addr::from(address), u16::from_be_bytes(port)))
-}
-
-/// Returns the value of the first attribute with type `wanted`.
-fn find(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
-    loop {
-        let length = usize::from(u16::from_ne_bytes(attributes.get(..2)?.try_into().ok()?));
-        let kind = u16::from_ne_bytes(attributes.get(2..4)?.try_into().ok()?);
-        let value = attributes.get(4..length)?;
-        if kind & !NESTED == wanted {
-            return Some(value);
-        }
-        attributes = attributes.get(length.next_multiple_of(4)..)?;
-    }
 }
 
 #[cfg(test)]
@@ -163,10 +121,7 @@ mod tests {
         .concat();
         let tuple =
             [attribute(TUPLE_IP | NESTED, &addresses), attribute(TUPLE_PROTO | NESTED, &ports)].concat();
-        let mut bytes = vec![0; HEADER_BYTES + SUBHEADER_BYTES];
-        bytes[4..6].copy_from_slice(&ENTRY.to_ne_bytes());
-        bytes.extend(attribute(TUPLE_ORIG | NESTED, &tuple));
-        bytes
+        netlink::message(ENTRY, 0, [0; 4], &attribute(TUPLE_ORIG | NESTED, &tuple))
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use model::limits::MESH_ACCEPT_PAUSE;
 use model::object::TaskId;
+use model::object::ports::PortProtocol;
 use system::frame::expect_message;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::Instant;
@@ -18,7 +19,8 @@ use transport::mux::{Mux, MuxLane, MuxRole};
 
 use super::channel::FileChannel;
 use super::orders::{
-    ListenerId, LocalTask, REQUEST_BYTES_MAX, TrafficGreeting, TrafficOrder, TrafficRequest, respond,
+    ListenerId, LocalTask, REQUEST_BYTES_MAX, TrafficCondition, TrafficGreeting, TrafficOrder,
+    TrafficRequest, respond,
 };
 use super::{TrafficState, listen, serve};
 use crate::load::MeshTraffic;
@@ -90,11 +92,11 @@ async fn carry_out(
             inner.http.stats.forget(&table);
             inner.table.send_replace(table.clone());
             inner.balancer.lock().failing.follow(&table, inner.balancer.now());
-            divide_sockets(inner);
+            divide_budgets(inner);
         }
         TrafficOrder::Routes(table) => {
             inner.http.set_table(table);
-            divide_sockets(inner);
+            divide_budgets(inner);
         }
         TrafficOrder::Tasks(tasks) => set_tasks(inner, tasks),
         TrafficOrder::KeepTasks(kept) => {
@@ -136,10 +138,14 @@ async fn carry_out(
     Ok(())
 }
 
-/// The clients of all routes count as one more service.
-fn divide_sockets(inner: &TrafficState) {
-    let has_routes = !inner.http.routes.borrow().table.routes.is_empty();
-    inner.shares.divide(inner.table.borrow().shared_services().count() + usize::from(has_routes));
+fn divide_budgets(inner: &TrafficState) {
+    let table = inner.table.borrow().clone();
+    let routes = inner.http.routes.borrow().table.routes.len();
+    // The clients of all routes count as one more service.
+    inner.shares.divide(table.shared_services().count() + usize::from(routes > 0));
+    inner.http.requests.divide(routes);
+    let ports = table.services().flat_map(|known| &known.service.ports);
+    inner.published_udp.flows.divide(ports.filter(|port| port.protocol == PortProtocol::Udp).count());
 }
 
 fn set_tasks(inner: &TrafficState, tasks: Vec<(TaskId, Option<LocalTask>)>) {
@@ -191,9 +197,13 @@ async fn answer(inner: Arc<TrafficState>, mut stream: TransportStream) {
     let Ok(request) = expect_message(&mut stream.recv, REQUEST_BYTES_MAX).await else { return };
     match request {
         TrafficRequest::Serve(from) => serve::serve(&inner, from, stream).await,
-        TrafficRequest::Drain { task, time } => {
+        TrafficRequest::Drain { task, time, has_substitute } => {
             // The gate of an unknown task would never be deleted.
-            let open = if inner.local_task(task).is_some() { inner.gates.drain(task, time).await } else { 0 };
+            let open = if inner.local_task(task).is_some() {
+                inner.gates.drain(task, time, has_substitute).await
+            } else {
+                0
+            };
             respond(stream, &open).await;
         }
         TrafficRequest::Statistics => {
@@ -211,6 +221,13 @@ async fn answer(inner: Arc<TrafficState>, mut stream: TransportStream) {
         TrafficRequest::Responses => respond(stream, &inner.http.stats.read()).await,
         TrafficRequest::RouteResults => respond(stream, &inner.http.results.take()).await,
         TrafficRequest::SuspectNodes => respond(stream, &inner.links.take_suspects()).await,
-        TrafficRequest::BlockedNodes => respond(stream, &inner.check_blocked_nodes()).await,
+        TrafficRequest::Condition => {
+            let condition =
+                TrafficCondition { blocked: inner.check_blocked_nodes(), drops: inner.drops.read() };
+            respond(stream, &condition).await;
+        }
+        TrafficRequest::Connect { caller, wanted } => {
+            respond(stream, &inner.prepare_connection(caller, wanted).await).await;
+        }
     }
 }

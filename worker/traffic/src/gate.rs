@@ -1,5 +1,5 @@
 //! Counts the open connections of each task on this node, and rejects new ones once the task is about to stop. The task
-//! is stopped when its connections have ended or the time is up.
+//! gets its stop signal when no connection needs it any more, or the time is up. The gate never closes a connection.
 //!
 //! A connection must pass the gate before the task is dialed. When the gate closes, every later connection is therefore
 //! rejected, and every earlier one is counted.
@@ -12,12 +12,10 @@ use model::object::TaskId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Before a task is stopped, the routing mesh closes its connections on which no request is in progress. These are
-/// connections on which the task was the last to send data, and which have then been idle for 1/`MESH_QUIET_SHARE` of
-/// the time that is left until the task is stopped.
+/// A connection is *quiet* if the task was the last to send data, and nothing was sent for 1/`MESH_QUIET_SHARE` of the
+/// time that is left until the stop signal.
 const MESH_QUIET_SHARE: u32 = 8;
-/// Minimum idle time after which the routing mesh closes a connection to a task that is about to stop.
-/// `MESH_QUIET_SHARE` defines the actual time.
+/// Minimum idle time of a quiet connection.
 const MESH_QUIET_MIN: Duration = Duration::from_millis(20);
 
 /// The gates of the tasks on this node. A gate counts the open connections to its task, and rejects new ones once the
@@ -29,9 +27,17 @@ pub struct TaskGates(Arc<Mutex<BTreeMap<TaskId, watch::Sender<TaskGate>>>>);
 struct TaskGate {
     /// Number of open connections to the task.
     open: usize,
-    /// Set when the task is about to stop and accepts no new connections: the time at which it is stopped even if
-    /// connections are still open.
-    ends: Option<Instant>,
+    /// Set when the task is about to stop and accepts no new connections.
+    drain: Option<TaskDrain>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct TaskDrain {
+    /// Time of the stop signal, even if connections are still open.
+    pub ends: Instant,
+    /// `true` if another task serves the clients. Otherwise, clients wait for the successor, so quiet connections do not
+    /// delay the stop signal.
+    pub has_substitute: bool,
 }
 
 /// Permission for one connection to a task. The connection counts as open until this value is dropped.
@@ -48,7 +54,7 @@ impl TaskGates {
     pub fn enter(&self, task: TaskId) -> Option<GatePass> {
         let mut gates = self.lock();
         let gate = gates.entry(task).or_default();
-        if gate.borrow().ends.is_some() {
+        if gate.borrow().drain.is_some() {
             return None;
         }
         // Each open connection waits for the gate to close. A notification would wake all of them.
@@ -61,20 +67,20 @@ impl TaskGates {
 
     /// Rejects new connections to the task from now on. Open connections have `time` to finish. If the gate is already
     /// closed, its deadline does not change.
-    pub fn close(&self, task: TaskId, time: Duration) {
-        let ends = Instant::now() + time;
+    pub fn close(&self, task: TaskId, time: Duration, has_substitute: bool) {
+        let drain = TaskDrain { ends: Instant::now() + time, has_substitute };
         self.lock()
             .entry(task)
             .or_default()
-            .send_if_modified(|gate| gate.ends.replace(gate.ends.unwrap_or(ends)).is_none());
+            .send_if_modified(|gate| gate.drain.replace(gate.drain.unwrap_or(drain)).is_none());
     }
 
-    /// Rejects new connections to the task, and waits until all open ones have ended or the time is up. Returns the
-    /// number of connections that are still open.
-    pub async fn drain(&self, task: TaskId, time: Duration) -> usize {
-        self.close(task, time);
+    /// Rejects new connections to the task, and waits until all passes are dropped or the time is up. Returns the
+    /// number of remaining passes.
+    pub async fn drain(&self, task: TaskId, time: Duration, has_substitute: bool) -> usize {
+        self.close(task, time, has_substitute);
         let Some(mut gate) = self.lock().get(&task).map(watch::Sender::subscribe) else { return 0 };
-        let ends = gate.borrow().ends.unwrap_or_else(Instant::now);
+        let ends = gate.borrow().drain.map_or_else(Instant::now, |drain| drain.ends);
         let empty = gate.wait_for(|gate| gate.open == 0);
         match tokio::time::timeout_at(ends, empty).await {
             Ok(_) => 0,
@@ -86,7 +92,7 @@ impl TaskGates {
     /// still have a response to deliver.
     pub fn forget(&self, task: TaskId) {
         let mut gates = self.lock();
-        if gates.get(&task).is_some_and(|gate| gate.borrow().ends.is_some()) {
+        if gates.get(&task).is_some_and(|gate| gate.borrow().drain.is_some()) {
             gates.remove(&task);
         }
     }
@@ -102,13 +108,12 @@ impl TaskGates {
 }
 
 impl GatePass {
-    /// Waits until the task is about to stop. Returns the time at which it is stopped even if connections are still
-    /// open.
-    pub async fn closed(&self) -> Instant {
+    /// Waits until the task is about to stop.
+    pub async fn closed(&self) -> TaskDrain {
         let mut gate = self.gate.clone();
-        match gate.wait_for(|gate| gate.ends.is_some()).await.map(|gate| gate.ends) {
-            Ok(Some(ends)) => ends,
-            Ok(None) | Err(_) => Instant::now(), // the task no longer exists
+        match gate.wait_for(|gate| gate.drain.is_some()).await.map(|gate| gate.drain) {
+            Ok(Some(drain)) => drain,
+            Ok(None) | Err(_) => TaskDrain { ends: Instant::now(), has_substitute: false }, // the task no longer exists
         }
     }
 }
@@ -123,15 +128,13 @@ impl Drop for GatePass {
         });
         let left = *gate.borrow();
         // A closed gate must stay, because a new gate would accept connections again.
-        if left.open == 0 && left.ends.is_none() {
+        if left.open == 0 && left.drain.is_none() {
             gates.remove(&self.task);
         }
     }
 }
 
-/// Returns how long a connection to a stopping task must be idle before it is closed. `left` is the time until the task
-/// is stopped, which interrupts all remaining connections, possibly during a response. The less time is left, the
-/// sooner idle connections are therefore closed.
+/// Returns how long a connection must be idle to count as quiet. `left` is the time until the stop signal.
 pub fn quiet_time(left: Duration) -> Duration {
     (left / MESH_QUIET_SHARE).max(MESH_QUIET_MIN)
 }
@@ -149,17 +152,17 @@ mod tests {
         let (first, second) = (gates.enter(TASK).unwrap(), gates.enter(TASK).unwrap());
         assert_eq!(gates.open(TASK), 2);
         drop(second);
-        gates.close(TASK, 10 * SECOND);
+        gates.close(TASK, 10 * SECOND, true);
         assert!(gates.enter(TASK).is_none());
         assert!(gates.enter(TaskId(2)).is_some(), "other tasks still accept connections");
         let started = Instant::now();
         let leave = async {
-            let ends = first.closed().await;
+            let ends = first.closed().await.ends;
             assert_eq!(ends - started, 10 * SECOND);
             tokio::time::sleep(3 * SECOND).await;
             drop(first);
         };
-        let (open, ()) = tokio::join!(gates.drain(TASK, 99 * SECOND), leave);
+        let (open, ()) = tokio::join!(gates.drain(TASK, 99 * SECOND, true), leave);
         assert_eq!((open, started.elapsed()), (0, 3 * SECOND));
         assert!(gates.enter(TASK).is_none(), "the gate stays closed");
         gates.forget(TASK);
@@ -171,10 +174,10 @@ mod tests {
         let gates = TaskGates::default();
         let _stays = gates.enter(TASK).unwrap();
         let started = Instant::now();
-        assert_eq!(gates.drain(TASK, 2 * SECOND).await, 1);
+        assert_eq!(gates.drain(TASK, 2 * SECOND, true).await, 1);
         assert_eq!(started.elapsed(), 2 * SECOND);
         // A task without connections can stop immediately.
-        assert_eq!(gates.drain(TaskId(2), SECOND).await, 0);
+        assert_eq!(gates.drain(TaskId(2), SECOND, true).await, 0);
         assert_eq!(started.elapsed(), 2 * SECOND);
     }
 

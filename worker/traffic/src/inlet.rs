@@ -19,7 +19,7 @@ use crate::conntrack;
 use crate::table::MeshRoute;
 
 /// Like `MESH_UDP_IDLE_MAX`, but for UDP clients that are tasks on this node. The kernel redirects their datagrams to
-/// the traffic process, and remembers the original destination for 30 seconds. The time must be shorter than that.
+/// the traffic process, and may only remember the original destination for 30 seconds. The time must be shorter than that.
 const MESH_REDIRECTED_UDP_IDLE_MAX: Duration = Duration::from_secs(25);
 /// How long a new UDP client waits until the daemon has found its original destination.
 const DESTINATION_WAIT: Duration = Duration::from_millis(500);

@@ -10,15 +10,18 @@
 //!   with open files. `control`: carries out the orders. `daemon`: questions that only the daemon can answer.
 //! - `listen`: accepts connections. `inlet`: determines the service that a connection is for. `connect`: finds a task
 //!   that accepts the connection. `links`, `links_in`: shared connections to and from other nodes.
+//!   `prepared`: connects before the caller's `connect` returns. `silent_nodes`: ends connections with replaced tasks.
 //! - `serve`: runs on the task's node: decides whether a connection to the task is allowed, and responds before the
 //!   first byte. `locations`: where tasks listen. `gate`: lets a stopping task finish its connections.
 //! - `forward`, `udp`: forward bytes and datagrams; `splice`: lets the kernel move the bytes. `proxy`: PROXY protocol.
+//!   `activity`, `progress`: when a connection has last transferred data.
 //! - `http`: serves HTTP and HTTPS for the domains of services.
 //! - `table`: the known services and endpoints; selects the task for a connection. `task_port`: connects to a task.
 //! - `balancer`: the load and the recent results of each task. `failing`: excludes tasks that fail too often.
-//! - `socket_table`, `conntrack`, `bridges`: query the kernel. `marks`, `caller`: sockets and addresses for kernel rules.
+//! - `socket_table`, `conntrack`, `netlink`, `bridges`: query the kernel. `marks`, `caller`: sockets and addresses for kernel rules.
 //! - `dns`: the DNS server for tasks. `names`: resolves service names. `resolver`: sends DNS queries to servers in the cluster.
-//! - `shares`: divides the sockets among services and clients. `stats`: counts connections and bytes.
+//! - `shares`: divides limited resources among services and clients. `limits`: counts what they drop.
+//! - `stats`: counts connections and bytes.
 //!   `load`: the numbers for the load reports. `refusals`: ports on which all connections fail.
 //!
 //! The task's node accepts or refuses a connection before any data is sent. A node with outdated information therefore
@@ -27,6 +30,7 @@
 //! Not here: decisions, privileged sockets and kernel rules (`worker::mesh`). This crate cannot import them.
 //! `common/design/traffic.md` gives the reasons.
 
+mod activity;
 mod balancer;
 pub mod bridges;
 pub mod caller;
@@ -41,6 +45,7 @@ mod forward;
 mod gate;
 pub mod http;
 mod inlet;
+pub mod limits;
 mod links;
 mod links_in;
 mod listen;
@@ -50,13 +55,17 @@ pub mod marks;
 mod name_parts;
 mod name_scope;
 pub mod names;
+pub mod netlink;
 pub mod orders;
+mod prepared;
 pub mod process;
+mod progress;
 mod proxy;
 mod refusals;
 mod resolver;
 mod serve;
 mod shares;
+mod silent_nodes;
 pub mod socket_table;
 mod splice;
 pub mod stats;
@@ -82,10 +91,11 @@ use tokio::time::Instant;
 use self::balancer::Balancer;
 use self::daemon::DaemonLink;
 use self::gate::TaskGates;
+use self::limits::{DropCounts, TrafficLimit};
 use self::links::NodeLinks;
 use self::locations::TaskLocations;
 use self::orders::{ListenerId, LocalTask};
-use self::shares::SocketBudget;
+use self::shares::ResourceBudget;
 use self::stats::MeshStats;
 use crate::dns::TaskDirectory;
 use crate::names::Zone;
@@ -133,7 +143,12 @@ struct TrafficState {
     unresponsive_nodes: Mutex<BTreeMap<NodeId, Instant>>,
     wakes: wake::RecentWakes,
     gates: TaskGates,
-    shares: SocketBudget,
+    prepared: prepared::PreparedConnections,
+    /// The sockets of all connections.
+    shares: ResourceBudget,
+    published_udp: udp::UdpLimits,
+    task_udp: udp::UdpLimits,
+    drops: DropCounts,
     stats: MeshStats,
     refusals: refusals::PortRefusals,
     http: http::HttpServer,
@@ -153,11 +168,19 @@ impl TrafficState {
     fn local_task(&self, task: TaskId) -> Option<Arc<LocalTask>> {
         self.local_tasks.read().expect("no holder panics").get(&task).cloned()
     }
+
+    fn close_unneeded_connections(&self) {
+        let table = self.table.borrow().clone();
+        self.http.pool.close_unneeded(&table);
+        self.prepared.close_expired();
+        self.cut_replaced_tasks();
+    }
 }
 
 /// Serves the daemon at the other end of `daemon`, and later daemons. Returns when the process is no longer needed.
 pub async fn run(settings: TrafficSettings, daemon: UnixStream, tasks: BackgroundTasks) {
     let link = DaemonLink::default();
+    let drops = DropCounts::default();
     let inner = Arc::new(TrafficState {
         node: settings.node,
         program: settings.program,
@@ -179,10 +202,14 @@ pub async fn run(settings: TrafficSettings, daemon: UnixStream, tasks: Backgroun
         unresponsive_nodes: Mutex::default(),
         wakes: wake::RecentWakes::default(),
         gates: TaskGates::default(),
-        shares: SocketBudget::new(settings.sockets_max),
+        prepared: prepared::PreparedConnections::default(),
+        shares: ResourceBudget::new(TrafficLimit::Sockets, settings.sockets_max, &drops),
+        published_udp: udp::UdpLimits::new(&drops),
+        task_udp: udp::UdpLimits::new(&drops),
         stats: MeshStats::default(),
         refusals: refusals::PortRefusals::default(),
-        http: http::HttpServer::new(),
+        http: http::HttpServer::new(&drops),
+        drops,
         socket_file: OnceLock::new(),
         retired_at: OnceLock::new(),
     });

@@ -23,8 +23,6 @@ use transport::{Peer, TransportStream};
 use super::TrafficState;
 use super::orders::NodeAddress;
 
-/// How long connections can continue on a link with a previous certificate, or in a previous traffic process.
-pub const RETIRED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Maximum time for opening a link.
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long clients wait for a new link before they use the connection of the daemons.
@@ -133,6 +131,11 @@ impl NodeLinks {
         self.lock().nodes.get(&node).is_some_and(|known| known.is_alive)
     }
 
+    /// Returns the nodes that gossip considers dead.
+    pub fn silent_nodes(&self) -> BTreeSet<NodeId> {
+        self.lock().nodes.iter().filter(|(_, known)| !known.is_alive).map(|(node, _)| *node).collect()
+    }
+
     pub fn has_node_at(&self, address: std::net::IpAddr) -> bool {
         self.lock().nodes.values().any(|known| known.addr.ip() == address)
     }
@@ -166,7 +169,7 @@ impl NodeLinks {
         let retiring = async {
             link.outdated.cancelled().await;
             link.mux.retire();
-            sleep(RETIRED_TIME_MAX).await;
+            std::future::pending::<()>().await;
         };
         tokio::select! {
             ended = async { link.mux.run(MuxLane::Main, io?).await } => {

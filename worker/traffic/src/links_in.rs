@@ -15,6 +15,7 @@ use tracing::debug;
 use transport::mux::{MuxLane, MuxRole};
 use transport::traffic_tls::{LinkPurpose, RequestedLink};
 
+use super::limits::TrafficLimit;
 use super::links::HANDSHAKE_TIME_MAX;
 use super::{TrafficState, serve};
 use crate::orders::MeshSender;
@@ -35,6 +36,7 @@ pub async fn accept(inner: Arc<TrafficState>, listener: TcpListener) {
             continue;
         };
         let permit = handshakes.try_acquire(&client_network(from.ip().to_canonical()));
+        let permit = inner.drops.count_refusal(TrafficLimit::NodeHandshakes, permit);
         let (Some(permit), Some(tls), state) = (permit, inner.links.tls(), inner.clone()) else { continue };
         inner.tasks.spawn_until_stopped(async move {
             let requested = timeout(HANDSHAKE_TIME_MAX, tls.accept(stream)).await;

@@ -20,15 +20,16 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
 use tokio::time::Instant;
 use tracing::debug;
 
+use super::activity::ConnectionActivity;
 use super::connect::ConnectedTask;
 use super::forward::{ConnectionSide, forward_connection};
 use super::gate::GatePass;
 use super::inlet::ListenerKind;
 use super::orders::ListenerId;
+use super::progress::Progress;
 use super::serve::DialedTask;
-use super::shares::SocketShare;
+use super::shares::ResourceShare;
 use super::splice::StreamHalf;
-use super::stats::CountedConnection;
 use super::{OpenListener, TrafficState, control, http, links_in, proxy, resolver, udp};
 use crate::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
 
@@ -109,6 +110,7 @@ fn dns_settings(inner: &Arc<TrafficState>, address: SocketAddr, caller: Option<T
         resolver_port: RESOLVER_PORT,
         mesh: Some(Box::new(move |query| Box::pin(resolver::exchange(state.clone(), caller, query)))),
         rate: QueryRate::default(),
+        drops: inner.drops.clone(),
         random: Box::new(SystemRandom),
         clock: Arc::new(SystemClock),
     }
@@ -143,6 +145,7 @@ async fn serve_client(
     inlet: &ListenerKind,
 ) -> io::Result<()> {
     let arrived = Instant::now();
+    let source = addr;
     let Some((way, mut addr)) = inlet.route_of_stream(inner, &client, addr).await else {
         let is_https = match inlet {
             ListenerKind::Published(port) => inner.http.routes.borrow().is_https_port(*port),
@@ -153,21 +156,27 @@ async fn serve_client(
             None => reject(&client, "no service is reachable at this address"),
         };
     };
-    let Some(mut share) = inner.admit(way, addr) else {
-        return reject(&client, "too many connections are open");
-    };
     let mut rest = Vec::new();
-    if way.through == MeshAccess::Published && inner.table.borrow().connection_policy(way).accepts_proxy {
-        let header = proxy::read(&mut client, addr).await;
-        (addr, rest) = header.inspect_err(|_| drop(client.set_zero_linger()))?;
-    }
-    let Some(outlet) = inner.connect(way, addr, arrived, &share).await else {
-        return reject(&client, "no task accepted the connection");
+    let (outlet, share) = if let Some(prepared) = inner.prepared.take(source, way) {
+        prepared
+    } else {
+        let Some(share) = inner.admit(way, addr, Progress::new()) else {
+            return reject(&client, "too many connections are open");
+        };
+        if way.through == MeshAccess::Published && inner.table.borrow().connection_policy(way).accepts_proxy {
+            let header = proxy::read(&mut client, addr).await;
+            (addr, rest) = header.inspect_err(|_| drop(client.set_zero_linger()))?;
+        }
+        let Some(outlet) = inner.connect(way, addr, arrived, &share).await else {
+            return reject(&client, "no task accepted the connection");
+        };
+        (outlet, share)
     };
     reset_unless_finished(&client);
     let (recv, send) = client.split();
     let mut side = ConnectionSide { recv: rest.as_slice().chain(recv), send };
-    let result = forward_to_end(&mut side, outlet.end, &outlet.tally, &mut share).await;
+    let flow = ConnectionActivity::new(way.through, &share.progress, Some(&outlet.tally));
+    let result = forward_to_end(&mut side, outlet.end, &flow, &share).await;
     drop(outlet.busy);
     result.inspect(|()| finish(&client))
 }
@@ -176,8 +185,8 @@ async fn serve_client(
 pub(crate) async fn forward_to_end<R, W>(
     client: &mut ConnectionSide<R, W>,
     end: ConnectedTask,
-    tally: &CountedConnection,
-    share: &mut SocketShare,
+    flow: &ConnectionActivity<'_>,
+    share: &ResourceShare,
 ) -> io::Result<()>
 where
     R: AsyncRead + StreamHalf + Unpin,
@@ -186,11 +195,11 @@ where
     match end {
         ConnectedTask::Local(DialedTask::Tcp(task, pass)) => {
             share.add_socket();
-            forward_to_task(client, task, pass.as_ref(), Some(tally)).await
+            forward_to_task(client, task, flow, pass).await
         }
         ConnectedTask::Remote(stream) => {
             let mut task = ConnectionSide { recv: stream.recv, send: stream.send };
-            forward_connection(client, &mut task, None, Some(tally)).await
+            forward_connection(client, &mut task, flow, None).await
         }
         ConnectedTask::Local(DialedTask::Udp(..)) => Err(io::ErrorKind::Unsupported.into()), // not possible for a TCP request
     }
@@ -219,8 +228,8 @@ fn reject(client: &TcpStream, reason: &str) -> io::Result<()> {
 pub(crate) async fn forward_to_task<R, W>(
     client: &mut ConnectionSide<R, W>,
     mut task: TcpStream,
-    pass: Option<&GatePass>,
-    tally: Option<&CountedConnection>,
+    flow: &ConnectionActivity<'_>,
+    pass: Option<GatePass>,
 ) -> io::Result<()>
 where
     R: AsyncRead + StreamHalf + Unpin,
@@ -228,6 +237,6 @@ where
 {
     reset_unless_finished(&task);
     let (recv, send) = task.split();
-    let result = forward_connection(client, &mut ConnectionSide { recv, send }, pass, tally).await;
+    let result = forward_connection(client, &mut ConnectionSide { recv, send }, flow, pass).await;
     result.inspect(|()| finish(&task))
 }

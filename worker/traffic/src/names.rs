@@ -16,6 +16,9 @@
 //! Names only resolve to ready tasks, except within one service, and for the starting tasks of the same stack: the members
 //! of a database cluster must find each other before any of them can become ready.
 //!
+//! For the only replica of a service, the name of the service is its own address, as with Docker Compose. Programs such as
+//! Kafka listen on this name.
+//!
 //! An alias refers to a service only on the network for which it is defined. If several services match a name, the
 //! services of the client's own stack have priority, and `web` also matches `stack_web` there. Next come services with
 //! this name, and then services with this alias. An alias can therefore not take over the name of another service, and
@@ -27,6 +30,8 @@
 //! address and their published port, which a name cannot express.
 //!
 //! Not here: encoding of DNS messages, identification of the client, and names outside of the cluster (`dns`).
+
+mod index;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -60,6 +65,9 @@ pub struct DnsClient {
     pub networks: Vec<NetworkId>,
     /// The service of the task. Its tasks are visible to the client before they are ready.
     pub service: Option<ServiceId>,
+    /// Set for a container, which has its cluster addresses on an interface, and can therefore listen on them.
+    #[serde(default)]
+    pub container: Option<TaskId>,
     /// The stack that the task's service belongs to.
     pub stack: Option<String>,
     /// DNS servers for names outside of the cluster, as set in the service. If empty, the host's DNS servers are used.
@@ -143,6 +151,8 @@ struct VisibleService<'a> {
     shared: Vec<&'a RoutedServiceNetwork>,
     /// `true` if the client is a task of this service.
     has_client: bool,
+    /// The client's own endpoint, if it is a container and the only replica of this service.
+    only_replica: Option<&'a RoutedEndpoint>,
     /// `true` if the client also sees the tasks of this service that are not ready.
     shows_starting: bool,
 }
@@ -172,16 +182,6 @@ impl DnsClient {
 }
 
 impl Zone {
-    /// Replaces the known services by `all`. Services whose `Arc` is still the same are skipped.
-    pub fn replace_services<'a>(&mut self, all: impl Iterator<Item = &'a Arc<KnownService>>) {
-        let mut removed: BTreeSet<ServiceId> = self.services.keys().copied().collect();
-        for known in all {
-            removed.remove(&known.service.id);
-            self.set(known.service.id, Some(known));
-        }
-        removed.into_iter().for_each(|id| self.set(id, None));
-    }
-
     /// Answers a query for `name`, which must be in lower case and without a trailing dot. `seed` determines which of
     /// several equivalent records comes first.
     pub fn answer(&self, asker: &DnsClient, name: &str, wanted: QueryKind, seed: u64) -> NameAnswer {
@@ -389,53 +389,6 @@ impl Zone {
             Some(AddressTarget { service: id, task, network })
         })
     }
-
-    fn set(&mut self, id: ServiceId, known: Option<&Arc<KnownService>>) {
-        let before = match known {
-            Some(known) if self.services.get(&id).is_some_and(|before| Arc::ptr_eq(before, known)) => return,
-            Some(known) => self.services.insert(id, known.clone()),
-            None => self.services.remove(&id),
-        };
-        let before = before.as_deref();
-        let now = known.map(Arc::as_ref);
-        for name in before.into_iter().flat_map(|before| names(&before.service)) {
-            take_out(&mut self.by_name, &name, &id);
-        }
-        for name in now.into_iter().flat_map(|now| names(&now.service)) {
-            self.by_name.entry(name).or_default().insert(id);
-        }
-        for hostname in before.into_iter().flat_map(hostnames) {
-            take_out(&mut self.by_hostname, hostname, &id);
-        }
-        for hostname in now.into_iter().flat_map(hostnames) {
-            self.by_hostname.entry(hostname.clone()).or_default().insert(id);
-        }
-        for (address, owner) in before.into_iter().flat_map(|before| addresses_without(before, now)) {
-            take_out(&mut self.by_address, &address, &owner);
-        }
-        for (address, owner) in now.into_iter().flat_map(|now| addresses_without(now, before)) {
-            self.by_address.entry(address).or_default().insert(owner);
-        }
-    }
-}
-
-/// Returns the entries of a service and its tasks for the index `by_address`. Skips tasks that have the same addresses
-/// in `other`, the previous or next version of the service, because their entries can stay: an update often changes
-/// only one of thousands of tasks.
-fn addresses_without<'a>(
-    known: &'a KnownService,
-    other: Option<&'a KnownService>,
-) -> impl Iterator<Item = (IpAddr, AddressOwner)> + 'a {
-    let id = known.service.id;
-    let is_other = move |endpoint: &&RoutedEndpoint| {
-        let same = other.and_then(|other| other.endpoint(endpoint.task));
-        same.is_none_or(|same| same.addresses != endpoint.addresses)
-    };
-    let of_tasks = known.endpoints.iter().filter(is_other).flat_map(move |endpoint| {
-        endpoint.addresses.iter().map(move |(_, address)| (*address, AddressOwner::Task(id, endpoint.task)))
-    });
-    let vips = known.service.networks.iter().filter_map(|attachment| attachment.vip);
-    vips.map(move |address| (address, AddressOwner::Service(id))).chain(of_tasks)
 }
 
 fn addresses(
@@ -446,7 +399,9 @@ fn addresses(
 ) -> Vec<RecordData> {
     let mut found = Vec::new();
     for one in seen {
-        if one.has_vip(part) {
+        if let (NameSubject::Service, Some(own)) = (part, one.only_replica) {
+            found.extend(one.address(own, family));
+        } else if one.has_vip(part) {
             found.extend(one.vips().find(family));
         } else {
             // Return the addresses of tasks, because the name refers to tasks (`tasks.web`), or the service has no
@@ -477,9 +432,15 @@ impl<'a> VisibleService<'a> {
     fn new(asker: &DnsClient, known: &'a KnownService, shared: Vec<&'a RoutedServiceNetwork>) -> Self {
         let KnownService { service, endpoints } = known;
         let has_client = asker.service == Some(service.id);
+        // A container with a fixed address has the virtual IP itself.
+        let own = asker.container.filter(|_| has_client && service.policy.fixed_addresses.is_empty());
+        let is_only_replica = |own: &&RoutedEndpoint| {
+            endpoints.iter().all(|other| other.slot == own.slot || other.state == EndpointState::Leaving)
+        };
         Self {
             service,
             endpoints,
+            only_replica: own.and_then(|task| known.endpoint(task)).filter(is_only_replica),
             shared,
             has_client,
             shows_starting: has_client || asker.is_starting_peer_of(service),
@@ -561,27 +522,8 @@ fn shared<'a>(
     asker.networks.iter().filter_map(on).filter(is_named).filter(has_alias).collect()
 }
 
-/// Returns the name of a service and its aliases on all networks, in lower case.
-fn names(service: &RoutedService) -> impl Iterator<Item = String> {
-    let aliases = service.networks.iter().flat_map(|attachment| &attachment.aliases);
-    std::iter::once(&service.name).chain(aliases).map(|name| name.to_ascii_lowercase())
-}
-
-fn hostnames(known: &KnownService) -> impl Iterator<Item = &String> {
-    known.endpoints.iter().map(|endpoint| &endpoint.hostname).filter(|hostname| !hostname.is_empty())
-}
-
 fn is_visible(endpoint: &RoutedEndpoint, shows_starting: bool) -> bool {
     endpoint.is_serving() || (shows_starting && endpoint.state == EndpointState::Starting)
-}
-
-fn take_out<K: std::hash::Hash + Eq, V: Ord>(sets: &mut HashMap<K, BTreeSet<V>>, key: &K, value: &V) {
-    if let Some(set) = sets.get_mut(key) {
-        set.remove(value);
-        if set.is_empty() {
-            sets.remove(key);
-        }
-    }
 }
 
 #[cfg(test)]

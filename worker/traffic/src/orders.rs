@@ -4,7 +4,7 @@
 //! connection between the two processes. The daemon can be a newer version, so the rules for messages between nodes
 //! also apply here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,7 @@ use system::frame::{expect_message, write_message};
 use transport::TransportStream;
 use transport::mux::Mux;
 
+use crate::limits::TrafficLimit;
 use crate::names::DnsClient;
 use crate::table::PublishedPort;
 use crate::task_port::TaskAddresses;
@@ -138,19 +139,37 @@ pub enum TrafficRequest {
     /// The rest of the stream is a mesh stream from this sender.
     Serve(MeshSender),
     /// Rejects new connections to the task, and waits for the open ones. Returns the number of remaining connections.
-    Drain { task: TaskId, time: Duration },
+    Drain { task: TaskId, time: Duration, has_substitute: bool },
+    /// Connects to a task for a container whose first packet the kernel holds. Returns `ConnectVerdict`.
+    Connect { caller: SocketAddrV4, wanted: SocketAddrV4 },
     /// Returns two `StatsByService`: for connections that arrived on this node, and for those from other nodes.
     Statistics,
     /// Returns `MeshTraffic`.
     Traffic,
-    /// Returns the addresses of the nodes that only the daemon can reach.
-    BlockedNodes,
+    /// Returns `TrafficCondition`.
+    Condition,
     /// Returns `ResponsesByVersion`.
     Responses,
     /// Returns the `RequestsByClient` of each route since the last such request.
     RouteResults,
     /// Returns the nodes that have not responded since the last such request.
     SuspectNodes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConnectVerdict {
+    Open,
+    Refused,
+    /// The caller cannot reach any service or task at the address.
+    NoHost,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct TrafficCondition {
+    /// The addresses of the nodes that only the daemon can reach.
+    pub blocked: Vec<SocketAddr>,
+    /// What each limit has dropped since the start of the process.
+    pub drops: BTreeMap<TrafficLimit, u64>,
 }
 
 /// A request of the traffic process. The daemon does not trust it.

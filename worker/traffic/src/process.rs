@@ -30,7 +30,6 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tracing::warn;
 
-use super::links::RETIRED_TIME_MAX;
 use super::{TrafficSettings, TrafficState};
 use crate::dns::RESOLV_CONF;
 
@@ -52,6 +51,8 @@ const READABLE: [&str; 5] =
 const THREADS_MAX: usize = 8;
 /// Interval at which the process checks whether it is still needed.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// How long a process finishes its connections after an upgrade. The upgrade may have fixed a vulnerability.
+const RETIRED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Interval and maximum number of the checks whether a killed process has ended.
 const END_CHECK_PERIOD: Duration = Duration::from_millis(2);
 const END_CHECKS_MAX: usize = 1_000;
@@ -172,7 +173,7 @@ pub(crate) async fn wait_until_unneeded(inner: &TrafficState, first_daemon: &Joi
     let mut was_idle = false;
     loop {
         tokio::time::sleep(CHECK_PERIOD).await;
-        inner.http.pool.close_expired();
+        inner.close_unneeded_connections();
         let is_unreachable = match inner.socket_file.get() {
             Some(file) => file.metadata().is_ok_and(|file| file.nlink() == 0),
             None => first_daemon.is_finished(),

@@ -14,7 +14,9 @@ use system::frame::{read_frame, write_frame};
 use tokio::time::Instant;
 use transport::TransportStream;
 
+use super::activity::ConnectionActivity;
 use super::connect::ConnectedTask;
+use super::progress::Progress;
 use super::serve::DialedTask;
 use super::{TrafficState, inlet, udp};
 use crate::dns::{ForwardedQuery, exchange_on_stream};
@@ -32,7 +34,7 @@ pub async fn exchange(
     let client = SocketAddr::new(client, 0);
     let (route, seen) =
         inlet::redirected(&inner, caller, protocol, wanted, client).await.ok_or_else(refused)?;
-    let share = inner.admit(route, seen).ok_or_else(refused)?;
+    let share = inner.admit(route, seen, Progress::new()).ok_or_else(refused)?;
     let connection = inner.connect(route, seen, Instant::now(), &share).await.ok_or_else(refused)?;
     match connection.end {
         ConnectedTask::Remote(stream) if protocol == PortProtocol::Udp => {
@@ -46,7 +48,8 @@ pub async fn exchange(
         }
         ConnectedTask::Local(DialedTask::Udp(task, pass)) => {
             let (near, far) = tokio::io::duplex(DNS_ANSWER_BYTES_MAX);
-            let forward = udp::forward_datagrams(udp::into_stream(far), task, pass.as_ref(), None);
+            let flow = ConnectionActivity::new(route.through, &share.progress, None);
+            let forward = udp::forward_datagrams(udp::into_stream(far), task, &flow, pass);
             // Each side ends when the other one has closed its end of the pipe.
             tokio::join!(exchange_datagrams(udp::into_stream(near), &message), forward).0
         }

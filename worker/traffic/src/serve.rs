@@ -20,8 +20,10 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 use transport::TransportStream;
 
+use super::activity::ConnectionActivity;
 use super::forward::ConnectionSide;
 use super::gate::GatePass;
+use super::progress::Progress;
 use super::{TrafficState, listen, proxy, udp};
 use crate::caller;
 use crate::orders::MeshSender;
@@ -31,6 +33,8 @@ use crate::task_port::{self, TaskAddresses, TaskPortError};
 const MESH_REQUEST_BYTES_MAX: usize = 1 << 10;
 /// How long a node waits for the request on a new mesh stream.
 const MESH_REQUEST_WAIT: Duration = Duration::from_secs(5);
+/// Size of the kernel's buffer for a burst of UDP responses from a task.
+const UDP_RESPONSE_BUFFER_BYTES: usize = 1 << 20;
 
 /// A TCP connection to a task on this node, or a socket for sending datagrams to the task. The pass is `None` if the
 /// task was already stopping. The task then does not wait until this connection has finished.
@@ -94,7 +98,7 @@ pub async fn serve(inner: &TrafficState, from: MeshSender, stream: TransportStre
         Ok(Ok(request)) => request,
         Ok(Err(_)) | Err(_) => return debug!("received no valid request on a mesh stream"),
     };
-    let Some(_share) = inner.shares.take(request.service, request.client.ip()) else {
+    let Some(share) = inner.shares.take(request.service, request.client.ip(), Progress::new()) else {
         return refuse(&mut send, "too many connections to the service are open on the task's node".into())
             .await;
     };
@@ -115,13 +119,18 @@ pub async fn serve(inner: &TrafficState, from: MeshSender, stream: TransportStre
         return; // the caller no longer waits and tries another task
     }
     let tally = inner.stats.served.opened(request.service, request.task, asked.elapsed());
+    if let MeshAccess::Network { service, caller, .. } = request.access
+        && let Some(endpoint) = inner.table.borrow().service(service).and_then(|known| known.endpoint(caller))
+    {
+        share.progress.remote.get_or_init(|| endpoint.into());
+    }
+    let flow = ConnectionActivity::new(request.access, &share.progress, Some(&tally));
     let carried = match dialled {
         DialedTask::Tcp(task, pass) => {
-            listen::forward_to_task(&mut ConnectionSide { recv, send }, task, pass.as_ref(), Some(&tally))
-                .await
+            listen::forward_to_task(&mut ConnectionSide { recv, send }, task, &flow, pass).await
         }
         DialedTask::Udp(task, pass) => {
-            udp::forward_datagrams(TransportStream { send, recv }, task, pass.as_ref(), Some(&tally)).await
+            udp::forward_datagrams(TransportStream { send, recv }, task, &flow, pass).await
         }
     };
     if let Err(error) = carried {
@@ -211,6 +220,8 @@ async fn dial_udp(
     let source = source_address(request, &addresses).filter(|_| any.is_ipv4());
     let sources = [source.unwrap_or(any), any].map(|address| SocketAddr::new(address, 0));
     let socket = UdpSocket::bind(&sources[..]).await.map_err(|error| error.to_string())?;
+    // The kernel reduces the size to its limit.
+    let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&socket, UDP_RESPONSE_BUFFER_BYTES);
     Ok(udp::TaskSocket { socket, port, owners, addresses: addresses.addresses })
 }
 

@@ -1,206 +1,238 @@
-//! Divides the sockets of a node among services and their clients.
+//! Divides a limited resource of the node, such as its sockets, among services and their clients.
 //!
-//! A process can only open a limited number of files, and each connection needs one or two. Each service therefore has
-//! some sockets for itself, and all services share the others. A single client cannot use all sockets of a service, so
-//! that other clients can still connect.
+//! Each service has a part for itself, and all services share the rest. A single client cannot use everything that its
+//! service can get. If nothing is left for a client, it replaces an idle connection of a client that has more.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use model::object::ServiceId;
 use model::rate_limit::client_network;
 use tokio::sync::Semaphore;
-use tracing::warn;
+use tokio::time::Instant;
 
-/// Percentage of the sockets for connections to services that is divided equally among the services. All services
-/// share the rest.
-const MESH_OWN_SOCKETS_PERCENT: usize = 25;
-/// Limits the number of sockets that one client can have open to a service. The limit is `MESH_CLIENT_SHARE` times the
-/// number of sockets that the service can still open, so it falls as free sockets run out.
-const MESH_CLIENT_SHARE: usize = 8;
+use crate::limits::{DropCounts, TrafficLimit};
+use crate::progress::Progress;
+
+/// Percentage of a resource that is divided equally among the services. All services share the rest.
+const OWN_PERCENT: usize = 25;
+/// A client can have this multiple of what its service can still get. Its limit therefore falls as the resource runs out.
+const CLIENT_SHARE: usize = 8;
 /// Maximum number of connections to one service for which a node looks for a task at the same time. Further connections
 /// wait.
-const MESH_DIALS_MAX: usize = 512;
+const DIALS_MAX: usize = 512;
+/// Time without progress after which a connection or a request can be replaced.
+const IDLE_TIME_MIN: Duration = Duration::from_secs(10);
+/// Like `IDLE_TIME_MIN`, for a UDP flow. Its end only loses late responses.
+const FLOW_IDLE_TIME_MIN: Duration = Duration::from_secs(1);
+/// The pause after a search for an idle connection is this multiple of its duration. A flood of connections can then only
+/// use a small part of the processor for searches.
+const SEARCH_PAUSE_FACTOR: u32 = 10;
 
-/// Counts the open sockets of all connections to services, and limits their number per service and client. Clones share
-/// the same counts.
+/// `K` identifies a service. Clones share the counts.
 #[derive(Clone, Debug)]
-pub struct SocketBudget(Arc<Mutex<Sockets>>);
+pub struct ResourceBudget<K = ServiceId>(Arc<Mutex<BudgetUse<K>>>);
 
+/// The part of a resource that one connection uses. It is released when this value is dropped.
 #[derive(Debug)]
-struct Sockets {
-    max: usize,
-    /// Number of sockets that are reserved for each service.
-    own_max: usize,
-    /// Number of sockets that are currently open beyond the reserved ones, for all services together.
-    shared: usize,
-    services: BTreeMap<ServiceId, ServiceUse>,
-}
-
-#[derive(Debug)]
-struct ServiceUse {
-    sockets: usize,
-    clients: BTreeMap<IpAddr, usize>,
-    dials: Arc<Semaphore>,
-    /// `true` after a rejected connection of the service was logged. Further rejections are not logged until all
-    /// connections of the service have ended.
-    is_reported: bool,
-}
-
-impl Default for ServiceUse {
-    fn default() -> Self {
-        let dials = Arc::new(Semaphore::new(MESH_DIALS_MAX));
-        Self { sockets: 0, clients: BTreeMap::new(), dials, is_reported: false }
-    }
-}
-
-/// The sockets of one connection. They are released when this value is dropped.
-#[derive(Debug)]
-pub struct SocketShare {
-    shares: SocketBudget,
-    service: ServiceId,
-    client: IpAddr,
-    sockets: usize,
+pub struct ResourceShare<K: Ord + Copy = ServiceId> {
+    budget: ResourceBudget<K>,
+    id: ShareId<K>,
+    pub progress: Arc<Progress>,
     /// Limits the number of connections to the service that search for a task at the same time.
     pub dials: Arc<Semaphore>,
 }
 
-impl SocketBudget {
-    pub fn new(max: usize) -> Self {
-        let shares =
-            Self(Arc::new(Mutex::new(Sockets { max, own_max: 0, shared: 0, services: BTreeMap::new() })));
-        shares.divide(1);
-        shares
+#[derive(Clone, Copy, Debug)]
+struct ShareId<K> {
+    service: K,
+    client: IpAddr,
+    number: u64,
+}
+
+#[derive(Debug)]
+struct BudgetUse<K> {
+    limit: TrafficLimit,
+    drops: DropCounts,
+    max: usize,
+    /// Number of units that are reserved for each service.
+    own_max: usize,
+    /// Number of units that all services together use beyond their reserved ones.
+    shared: usize,
+    services: BTreeMap<K, ServiceUse>,
+    last_number: u64,
+    next_search_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct ServiceUse {
+    units: usize,
+    clients: BTreeMap<IpAddr, ClientUse>,
+    dials: Arc<Semaphore>,
+}
+
+#[derive(Debug, Default)]
+struct ClientUse {
+    units: usize,
+    /// The units and the progress of each share, the oldest share first.
+    shares: BTreeMap<u64, (usize, Arc<Progress>)>,
+}
+
+impl<K: Ord + Copy> ResourceBudget<K> {
+    pub fn new(limit: TrafficLimit, max: usize, drops: &DropCounts) -> Self {
+        let budget = Self(Arc::new(Mutex::new(BudgetUse {
+            limit,
+            drops: drops.clone(),
+            max,
+            own_max: 0,
+            shared: 0,
+            services: BTreeMap::new(),
+            last_number: 0,
+            next_search_at: None,
+        })));
+        budget.divide(1);
+        budget
     }
 
-    /// Divides the reserved sockets equally among this number of services. Connections that are already open stay open.
+    /// Divides the reserved part equally among this number of services. Existing shares stay.
     pub fn divide(&self, services: usize) {
-        let mut sockets = self.lock();
-        let own_max = sockets.max * MESH_OWN_SOCKETS_PERCENT / 100 / services.max(1);
-        sockets.own_max = own_max;
-        sockets.shared = sockets.services.values().map(|used| used.sockets.saturating_sub(own_max)).sum();
+        let mut used = self.lock();
+        let own_max = used.max * OWN_PERCENT / 100 / services.max(1);
+        used.own_max = own_max;
+        used.shared = used.services.values().map(|service| service.units.saturating_sub(own_max)).sum();
     }
 
-    /// Reserves a socket for a connection. Returns `None` if the service or the client already has as many sockets as
-    /// it may use.
-    pub fn take(&self, service: ServiceId, client: IpAddr) -> Option<SocketShare> {
+    /// Reserves one unit. Returns `None` if the service or the client already has as much as it may use.
+    pub fn take(&self, service: K, client: IpAddr, progress: Arc<Progress>) -> Option<ResourceShare<K>> {
         let client = client_network(client);
-        let mut sockets = self.lock();
-        let (of_service, of_client) = sockets
-            .services
-            .get(&service)
-            .map_or((0, 0), |used| (used.sockets, used.clients.get(&client).copied().unwrap_or_default()));
-        let free = sockets.free(of_service);
-        if !is_admitted(free, of_client) {
-            if let Some(used) = sockets.services.get_mut(&service).filter(|used| !used.is_reported) {
-                used.is_reported = true;
-                warn!(service.id = %service, %client, of_service, of_client, free, "connections rejected: too many are open");
-            }
+        let mut used = self.lock();
+        if !used.admits(service, client) && !used.make_room(service, client) {
+            used.drops.add(used.limit);
             return None;
         }
-        let dials = sockets.open(service, client);
-        Some(SocketShare { shares: self.clone(), service, client, sockets: 1, dials })
+        used.last_number += 1;
+        let id = ShareId { service, client, number: used.last_number };
+        let dials = used.add_unit(id, &progress);
+        Some(ResourceShare { budget: self.clone(), id, progress, dials })
+    }
+
+    pub fn cut_where(&self, is_selected: impl Fn(&Progress) -> bool) {
+        let used = self.lock();
+        let clients = used.services.values().flat_map(|service| service.clients.values());
+        let all = clients.flat_map(|client| client.shares.values()).map(|(_, progress)| progress);
+        all.filter(|progress| is_selected(progress)).for_each(|progress| progress.cut());
     }
 
     pub fn is_empty(&self) -> bool {
         self.lock().services.is_empty()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Sockets> {
+    fn lock(&self) -> MutexGuard<'_, BudgetUse<K>> {
         self.0.lock().expect("no holder panics")
     }
 }
 
-impl Sockets {
-    /// Returns how many more sockets a service can open if it has `of_service` open sockets.
-    fn free(&self, of_service: usize) -> usize {
-        let shared_max = self.max - self.max * MESH_OWN_SOCKETS_PERCENT / 100;
-        shared_max.saturating_sub(self.shared) + self.own_max.saturating_sub(of_service)
+impl<K: Ord + Copy> BudgetUse<K> {
+    fn admits(&self, service: K, client: IpAddr) -> bool {
+        let of_service = self.services.get(&service).map_or(0, |service| service.units);
+        let shared_max = self.max - self.max * OWN_PERCENT / 100;
+        let free = shared_max.saturating_sub(self.shared) + self.own_max.saturating_sub(of_service);
+        self.units_of(service, client) < free.saturating_mul(CLIENT_SHARE)
     }
 
-    fn open(&mut self, service: ServiceId, client: IpAddr) -> Arc<Semaphore> {
-        let used = self.services.entry(service).or_default();
-        self.shared += usize::from(used.sockets >= self.own_max);
-        used.sockets += 1;
-        *used.clients.entry(client).or_default() += 1;
-        used.dials.clone()
+    fn units_of(&self, service: K, client: IpAddr) -> usize {
+        let client = self.services.get(&service).and_then(|service| service.clients.get(&client));
+        client.map_or(0, |client| client.units)
     }
 
-    fn close(&mut self, service: ServiceId, client: IpAddr) {
-        let Some(used) = self.services.get_mut(&service) else { return };
-        used.sockets -= 1;
-        self.shared -= usize::from(used.sockets >= self.own_max);
-        match used.clients.get_mut(&client) {
-            Some(sockets) if *sockets > 1 => *sockets -= 1,
-            _ => drop(used.clients.remove(&client)),
+    /// Cuts one idle connection. Returns `false` if there is none that this client may replace.
+    fn make_room(&mut self, service: K, client: IpAddr) -> bool {
+        let now = Instant::now();
+        if self.next_search_at.is_some_and(|at| now < at) {
+            return false;
         }
-        if used.sockets == 0 {
-            self.services.remove(&service);
+        let found = self.find_idle(service, client, now);
+        self.next_search_at = Some(now + now.elapsed() * SEARCH_PAUSE_FACTOR);
+        let Some(progress) = found.and_then(|id| self.release(id)) else { return false };
+        progress.cut();
+        if !self.has_flows() {
+            self.drops.add(self.limit);
         }
+        true
+    }
+
+    /// Returns the oldest idle share of the largest client that has one.
+    fn find_idle(&self, service: K, client: IpAddr, now: Instant) -> Option<ShareId<K>> {
+        // A UDP client never closes its flows, so it may also replace its own.
+        let (units_min, idle_min) = if self.has_flows() {
+            (self.units_of(service, client), FLOW_IDLE_TIME_MIN)
+        } else {
+            (self.units_of(service, client) + 1, IDLE_TIME_MIN)
+        };
+        // The reserved part of another service is of no use to this one.
+        let services = self.services.iter().filter(|(id, used)| **id == service || used.units > self.own_max);
+        let clients = services.flat_map(|(id, used)| used.clients.iter().map(move |client| (*id, client)));
+        let mut larger = Vec::from_iter(clients.filter(|(_, (_, used))| used.units >= units_min));
+        larger.sort_by_key(|(_, (_, used))| Reverse(used.units));
+        larger.into_iter().find_map(|(service, (&client, used))| {
+            let mut shares = used.shares.iter();
+            let (&number, _) = shares.find(|(_, (_, progress))| now - progress.moved_at() >= idle_min)?;
+            Some(ShareId { service, client, number })
+        })
+    }
+
+    fn has_flows(&self) -> bool {
+        self.limit == TrafficLimit::UdpFlows
+    }
+
+    fn add_unit(&mut self, id: ShareId<K>, progress: &Arc<Progress>) -> Arc<Semaphore> {
+        let service = self.services.entry(id.service).or_insert_with(|| ServiceUse {
+            units: 0,
+            clients: BTreeMap::new(),
+            dials: Arc::new(Semaphore::new(DIALS_MAX)),
+        });
+        self.shared += usize::from(service.units >= self.own_max);
+        service.units += 1;
+        let client = service.clients.entry(id.client).or_default();
+        client.units += 1;
+        client.shares.entry(id.number).or_insert_with(|| (0, progress.clone())).0 += 1;
+        service.dials.clone()
+    }
+
+    /// Returns `None` if the share was already released, because it was replaced.
+    fn release(&mut self, id: ShareId<K>) -> Option<Arc<Progress>> {
+        let service = self.services.get_mut(&id.service)?;
+        let client = service.clients.get_mut(&id.client)?;
+        let (units, progress) = client.shares.remove(&id.number)?;
+        client.units -= units;
+        if client.units == 0 {
+            service.clients.remove(&id.client);
+        }
+        self.shared -= units.min(service.units.saturating_sub(self.own_max));
+        service.units -= units;
+        if service.units == 0 {
+            self.services.remove(&id.service);
+        }
+        Some(progress)
     }
 }
 
-impl SocketShare {
+impl<K: Ord + Copy> ResourceShare<K> {
     /// Counts the second socket of a connection: the one to a task on this node. This socket is already open, so it is
     /// counted even if this exceeds a limit.
-    pub fn add_socket(&mut self) {
-        self.shares.lock().open(self.service, self.client);
-        self.sockets += 1;
+    pub fn add_socket(&self) {
+        self.budget.lock().add_unit(self.id, &self.progress);
     }
 }
 
-impl Drop for SocketShare {
+impl<K: Ord + Copy> Drop for ResourceShare<K> {
     fn drop(&mut self) {
-        let mut sockets = self.shares.lock();
-        (0..self.sockets).for_each(|_| sockets.close(self.service, self.client));
+        self.budget.lock().release(self.id);
     }
-}
-
-/// Returns `true` if a client with `of_client` open sockets may open another one. `free` is the number of sockets that
-/// its service can still open: the fewer are left, the fewer each client may have.
-fn is_admitted(free: usize, of_client: usize) -> bool {
-    of_client < free.saturating_mul(MESH_CLIENT_SHARE)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Opens connections of a client until one is rejected.
-    fn fill(shares: &SocketBudget, service: u128, client: u8) -> Vec<SocketShare> {
-        std::iter::from_fn(|| shares.take(ServiceId(service), [10, 0, 0, client].into())).collect()
-    }
-
-    #[test]
-    fn no_client_and_no_service_takes_all_sockets() {
-        let shares = SocketBudget::new(16_000);
-        shares.divide(4);
-        let first = fill(&shares, 1, 1);
-        let second = fill(&shares, 1, 2);
-        assert_eq!((first.len(), second.len()), (11_556, 1_284));
-        let others: Vec<_> = (3..=255).map(|client| fill(&shares, 1, client)).collect();
-        assert_eq!(others.iter().map(Vec::len).sum::<usize>(), 13_000 - 11_556 - 1_284);
-        // The first service uses its reserved sockets and all shared ones. The other services still have their reserved
-        // sockets.
-        let greedy: Vec<_> = (2..=4).map(|service| fill(&shares, service, 1)).collect();
-        assert_eq!(greedy.iter().map(Vec::len).collect::<Vec<_>>(), [889; 3]);
-
-        shares.divide(40);
-        assert!(shares.take(ServiceId(2), [10, 0, 0, 2].into()).is_none());
-        assert!(shares.take(ServiceId(5), [10, 0, 0, 1].into()).is_some());
-        drop((first, second, others, greedy));
-        let sockets = shares.lock();
-        assert_eq!((sockets.services.len(), sockets.shared), (0, 0));
-    }
-
-    #[test]
-    fn all_sockets_of_a_connection_count_until_it_ends() {
-        let shares = SocketBudget::new(100);
-        let mut connection = shares.take(ServiceId(1), [10, 0, 0, 1].into()).expect("sockets are free");
-        connection.add_socket();
-        assert_eq!(shares.lock().services[&ServiceId(1)].sockets, 2);
-        drop(connection);
-        assert!(shares.lock().services.is_empty());
-    }
-}
+mod tests;

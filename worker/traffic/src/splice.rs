@@ -7,8 +7,8 @@
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::LazyLock;
+use std::time::Duration;
 
-use model::limits::MESH_STALL_MAX;
 use nix::fcntl::{FcntlArg, OFlag, SpliceFFlags, fcntl, splice};
 use nix::unistd::pipe2;
 use system::open_files::FileShares;
@@ -78,7 +78,13 @@ impl SplicePipe {
 
     /// Moves all bytes from one socket to the other until the end of the stream. Calls `note` with the size of each
     /// piece.
-    pub async fn pump(&self, from: &TcpStream, to: &TcpStream, note: impl Fn(usize)) -> io::Result<()> {
+    pub async fn pump(
+        &self,
+        from: &TcpStream,
+        to: &TcpStream,
+        stall_max: Duration,
+        note: impl Fn(usize),
+    ) -> io::Result<()> {
         loop {
             // The pipe is empty here. If the read would block, the reason is therefore that the socket has no data, and
             // not that the pipe is full.
@@ -91,7 +97,7 @@ impl SplicePipe {
             note(left);
             while left > 0 {
                 let went = to.async_io(Interest::WRITABLE, || moved(&self.out, to, left));
-                left -= timeout(MESH_STALL_MAX, went).await.map_err(|_| io::ErrorKind::TimedOut)??;
+                left -= timeout(stall_max, went).await.map_err(|_| io::ErrorKind::TimedOut)??;
             }
         }
     }
@@ -105,7 +111,10 @@ fn moved(from: impl AsFd, to: impl AsFd, most: usize) -> io::Result<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::activity::ConnectionActivity;
     use crate::forward::{ConnectionSide, forward_connection};
+    use crate::progress::Progress;
+    use model::wire::mesh::MeshAccess;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -123,8 +132,15 @@ mod tests {
             let ((recv, send), (task_recv, task_send)) = (near.split(), far.split());
             // The bytes that were read from the client earlier must arrive first.
             let mut one = ConnectionSide { recv: b"first ".as_slice().chain(recv), send };
-            forward_connection(&mut one, &mut ConnectionSide { recv: task_recv, send: task_send }, None, None)
-                .await
+            let progress = Progress::new();
+            let flow = ConnectionActivity::new(MeshAccess::Published, &progress, None);
+            forward_connection(
+                &mut one,
+                &mut ConnectionSide { recv: task_recv, send: task_send },
+                &flow,
+                None,
+            )
+            .await
         };
         let asking = async {
             let (mut recv, mut send) = client.split();

@@ -4,12 +4,16 @@
 //! are waiting, further datagrams are dropped, as UDP permits.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
-use model::limits::{MESH_ACCEPT_PAUSE, MESH_UDP_IDLE_MAX};
+use model::limits::{MESH_ACCEPT_PAUSE, MESH_LATE_RESPONSE_WAIT, MESH_UDP_IDLE_MAX};
+use model::rate_limit::client_network;
 use system::frame::{MessageError, read_frame, write_frame};
+use system::permits::{PermitPool, PoolPermit};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -17,23 +21,33 @@ use tracing::debug;
 use transport::TransportStream;
 
 use super::TrafficState;
+use super::activity::ConnectionActivity;
 use super::connect::ConnectedTask;
-use super::forward::ConnectionActivity;
+use super::forward::with_buffer;
 use super::gate::GatePass;
 use super::inlet::ListenerKind;
+use super::limits::{DropCounts, TrafficLimit};
 use super::locations::TaskLocations;
+use super::progress::Progress;
 use super::serve::DialedTask;
-use super::stats::CountedConnection;
+use super::shares::{ResourceBudget, ResourceShare};
 use crate::task_port::{PortCheck, TaskPort};
 use crate::udp_path::{self, DatagramPath};
 
-/// Maximum number of clients that one published UDP port serves at the same time. Datagrams of further clients are
-/// dropped.
-const MESH_UDP_CLIENTS_MAX: usize = 4096;
-/// Maximum number of datagrams of one UDP client that can wait to be forwarded. Further datagrams are dropped.
-const MESH_UDP_WAITING_MAX: usize = 64;
+/// Maximum number of flows at all published ports, and separately of all tasks of this node. A flow consists of the datagrams
+/// of one socket of a client, and their responses.
+const FLOWS_MAX: usize = 8_192;
+/// Maximum number of datagrams of one flow that wait to be forwarded. Further datagrams are dropped.
+const FLOW_QUEUE_MAX: usize = 2_048;
+/// Maximum size of the waiting datagrams of all clients, and of one client.
+const QUEUE_BYTES_MAX: usize = 32 << 20;
+const CLIENT_QUEUE_BYTES_MAX: usize = 4 << 20;
+/// Memory that a waiting datagram needs in addition to its content.
+const DATAGRAM_OVERHEAD_BYTES: usize = 100;
 /// Maximum size of a UDP datagram.
 const MESH_DATAGRAM_BYTES_MAX: usize = 65_536;
+/// Size of the pipe to a task on this node. A flow keeps the memory that its pipe has once used.
+const LOCAL_PIPE_BYTES: usize = 8 << 10;
 
 /// A socket for sending datagrams to a UDP port of a task on this node.
 pub struct TaskSocket {
@@ -45,10 +59,42 @@ pub struct TaskSocket {
     pub addresses: Vec<IpAddr>,
 }
 
-/// Receives datagrams from all clients. A separate tokio task forwards the datagrams of each client.
+/// The limits for one group of UDP clients: the tasks of this node, or the clients of its published ports.
+pub struct UdpLimits {
+    /// The flows by the port of their listener.
+    pub flows: ResourceBudget<u16>,
+    queued_bytes: Arc<PermitPool<IpAddr>>,
+}
+
+struct OpenFlow {
+    queue: mpsc::Sender<QueuedDatagram>,
+    progress: Arc<Progress>,
+}
+
+struct QueuedDatagram {
+    bytes: Vec<u8>,
+    _permit: PoolPermit<IpAddr>,
+}
+
+impl UdpLimits {
+    pub fn new(drops: &DropCounts) -> Self {
+        Self {
+            flows: ResourceBudget::new(TrafficLimit::UdpFlows, FLOWS_MAX, drops),
+            queued_bytes: PermitPool::new(QUEUE_BYTES_MAX, CLIENT_QUEUE_BYTES_MAX),
+        }
+    }
+}
+
+/// Receives datagrams from all clients. A separate tokio task forwards each flow.
 pub async fn listen(inner: &Arc<TrafficState>, socket: UdpSocket, inlet: ListenerKind) {
+    let limits = match inlet {
+        ListenerKind::Published(_) => &inner.published_udp,
+        ListenerKind::Redirected(_) => &inner.task_udp,
+    };
+    let port = socket.local_addr().map_or(0, |address| address.port());
     let socket = Arc::new(socket);
-    let mut clients: BTreeMap<DatagramPath, mpsc::Sender<Vec<u8>>> = BTreeMap::new();
+    let mut flows: BTreeMap<DatagramPath, OpenFlow> = BTreeMap::new();
+    let mut clean_up_at = 0;
     let mut buffer = vec![0; MESH_DATAGRAM_BYTES_MAX];
     loop {
         let (count, path) = match udp_path::receive(&socket, &mut buffer).await {
@@ -61,58 +107,83 @@ pub async fn listen(inner: &Arc<TrafficState>, socket: UdpSocket, inlet: Listene
                 continue;
             }
         };
-        let datagram = buffer[..count].to_vec();
-        if clients.get(&path).is_none_or(mpsc::Sender::is_closed) {
-            if clients.len() >= MESH_UDP_CLIENTS_MAX {
-                clients.retain(|_, known| !known.is_closed());
+        let client = path.client.ip().to_canonical();
+        let continues = |flow: &OpenFlow| {
+            !flow.queue.is_closed() && flow.progress.moved_at().elapsed() < inlet.datagrams_idle_max()
+        };
+        if !flows.get(&path).is_some_and(continues) {
+            if flows.len() >= clean_up_at {
+                flows.retain(|_, flow| !flow.queue.is_closed());
+                clean_up_at = 2 * flows.len();
             }
-            if clients.len() >= MESH_UDP_CLIENTS_MAX {
-                continue;
-            }
-            let (sender, datagrams) = mpsc::channel(MESH_UDP_WAITING_MAX);
-            clients.insert(path, sender);
-            let carrier = inner.clone();
-            let socket = socket.clone();
-            inner.tasks.spawn_until_stopped(async move {
-                if let Err(error) = serve_client(&carrier, &socket, path, &inlet, datagrams).await {
-                    debug!(%inlet, client = %path.client, %error, "forwarding of datagrams failed");
-                }
-            });
+            let Some(share) = limits.flows.take(port, client, Progress::new()) else { continue };
+            flows.insert(path, begin_flow(inner, &socket, path, inlet, share));
         }
-        if let Some(known) = clients.get(&path) {
-            let _ = known.try_send(datagram); // dropped if too many datagrams of this client are waiting
+        let permit =
+            limits.queued_bytes.try_acquire_many(&client_network(client), count + DATAGRAM_OVERHEAD_BYTES);
+        let datagram =
+            permit.map(|permit| QueuedDatagram { bytes: buffer[..count].to_vec(), _permit: permit });
+        let sent = datagram.map(|datagram| flows[&path].queue.try_send(datagram));
+        if matches!(sent, None | Some(Err(mpsc::error::TrySendError::Full(_)))) {
+            inner.drops.add(TrafficLimit::UdpQueue);
         }
     }
 }
 
-/// Finds a task for a client, and forwards datagrams until both sides are silent.
-async fn serve_client(
+fn begin_flow(
+    inner: &Arc<TrafficState>,
+    socket: &Arc<UdpSocket>,
+    path: DatagramPath,
+    inlet: ListenerKind,
+    share: ResourceShare<u16>,
+) -> OpenFlow {
+    let (queue, datagrams) = mpsc::channel(FLOW_QUEUE_MAX);
+    let progress = share.progress.clone();
+    let state = inner.clone();
+    let socket = socket.clone();
+    inner.tasks.spawn_until_stopped(async move {
+        if let Err(error) = serve_flow(&state, &socket, path, &inlet, datagrams, &share).await {
+            debug!(%inlet, client = %path.client, %error, "forwarding of datagrams failed");
+        }
+    });
+    OpenFlow { queue, progress }
+}
+
+/// Finds a task for a flow, and forwards datagrams until both sides are silent.
+async fn serve_flow(
     inner: &Arc<TrafficState>,
     socket: &UdpSocket,
     path: DatagramPath,
     inlet: &ListenerKind,
-    mut datagrams: mpsc::Receiver<Vec<u8>>,
+    mut datagrams: mpsc::Receiver<QueuedDatagram>,
+    ResourceShare { progress, .. }: &ResourceShare<u16>,
 ) -> Result<(), MessageError> {
     let arrived = Instant::now();
-    let client = path.client;
-    let seen = SocketAddr::new(client.ip().to_canonical(), client.port());
-    let Some((way, seen)) = inlet.route_of_datagram(inner, socket, seen).await else { return Err(refused()) };
-    let Some(share) = inner.admit(way, seen) else { return Err(refused()) };
-    let Some(outlet) = inner.connect(way, seen, arrived, &share).await else { return Err(refused()) };
+    let client = SocketAddr::new(path.client.ip().to_canonical(), path.client.port());
+    let connect = async {
+        let (way, seen) = inlet.route_of_datagram(inner, socket, client).await?;
+        let share = inner.admit(way, seen, progress.clone())?;
+        Some((way, inner.connect(way, seen, arrived, &share).await?, share))
+    };
+    // The future is boxed, so that idle flows do not keep its memory.
+    let (way, outlet, _share) = tokio::select! {
+        connected = Box::pin(connect) => connected.ok_or_else(refused)?,
+        error = progress.wait_until_cut() => return Err(MessageError::Io(error)),
+    };
     let (stream, here) = match outlet.end {
         ConnectedTask::Remote(stream) => (stream, None),
         ConnectedTask::Local(DialedTask::Udp(task, pass)) => {
-            let (near, far) = tokio::io::duplex(2 * MESH_DATAGRAM_BYTES_MAX);
+            let (near, far) = tokio::io::duplex(LOCAL_PIPE_BYTES);
             (into_stream(near), Some((into_stream(far), task, pass)))
         }
         ConnectedTask::Local(DialedTask::Tcp(..)) => return Err(refused()), // not possible for a UDP request
     };
     let TransportStream { mut send, mut recv } = stream;
-    let flow = ConnectionActivity::new(Some(&outlet.tally));
+    let flow = ConnectionActivity::new(way.through, progress, Some(&outlet.tally));
     let up = async {
         while let Some(datagram) = datagrams.recv().await {
-            flow.record(false, datagram.len());
-            write_frame(&mut send, &datagram).await?;
+            flow.record(false, datagram.bytes.len());
+            write_frame(&mut send, &datagram.bytes).await?;
         }
         Ok::<(), MessageError>(())
     };
@@ -124,35 +195,32 @@ async fn serve_client(
         Ok::<(), MessageError>(())
     };
     let task = async {
-        match here {
-            Some((stream, task, pass)) => {
-                forward_datagrams(stream, task, pass.as_ref(), None).await.map_err(MessageError::Io)
-            }
-            None => std::future::pending().await,
-        }
+        let Some((stream, task, pass)) = here else { return std::future::pending().await };
+        // `flow` already counts these datagrams.
+        let uncounted = ConnectionActivity::new(way.through, progress, None);
+        forward_datagrams(stream, task, &uncounted, pass).await.map_err(MessageError::Io)
     };
     tokio::select! {
         biased;
-        () = inlet.wait_until_caller_has_left(inner, way, client.ip().to_canonical()) => Ok(()),
+        () = inlet.wait_until_caller_has_left(inner, way, client.ip()) => Ok(()),
+        error = progress.wait_until_cut() => Err(MessageError::Io(error)),
         result = up => result,
         result = down => result,
         result = task => result,
-        () = flow.wait_until_idle(inlet.datagrams_idle_max()) => Ok(()),
+        () = flow.wait_until_idle(silence_max(&flow)) => Ok(()),
     }
 }
 
 /// Forwards datagrams between a stream and a task on this node, until both sides are silent, or until the task is about
-/// to stop and no request is in progress. `tally` counts the datagrams of a client that another node forwards. It is
-/// `None` for a client that sent them to this node, because `serve_client` counts these.
+/// to stop and the flow is quiet. The next datagram of the client then reaches another task.
 pub(crate) async fn forward_datagrams(
     stream: TransportStream,
     task: TaskSocket,
-    pass: Option<&GatePass>,
-    tally: Option<&CountedConnection>,
+    flow: &ConnectionActivity<'_>,
+    pass: Option<GatePass>,
 ) -> io::Result<()> {
     let TransportStream { mut send, mut recv } = stream;
     let TaskSocket { socket, port, owners, addresses } = task;
-    let flow = ConnectionActivity::new(tally);
     let up = async {
         while let Some(datagram) = read_frame(&mut recv, MESH_DATAGRAM_BYTES_MAX).await.map_err(other)? {
             flow.record(false, datagram.len());
@@ -164,23 +232,45 @@ pub(crate) async fn forward_datagrams(
         Ok::<(), io::Error>(())
     };
     let down = async {
-        let mut buffer = vec![0; MESH_DATAGRAM_BYTES_MAX];
         loop {
-            let (count, from) = socket.recv_from(&mut buffer).await?;
+            let (datagram, from) = receive_response(&socket).await?;
             // Accept responses from all addresses of the task. A program that listens on all addresses can receive a
             // datagram at one address and respond from another.
             if from.port() == port.address.port() && addresses.contains(&from.ip()) {
-                flow.record(true, count);
-                write_frame(&mut send, &buffer[..count]).await.map_err(other)?;
+                flow.record(true, datagram.len());
+                write_frame(&mut send, &datagram).await.map_err(other)?;
             }
         }
+    };
+    let drained = async {
+        let Some(pass) = &pass else { return std::future::pending().await };
+        flow.wait_until_quiet(pass.closed().await.ends).await;
     };
     tokio::select! {
         result = up => result,
         result = down => result,
-        () = flow.wait_until_idle(MESH_UDP_IDLE_MAX) => Ok(()),
-        () = flow.wait_until_drained(pass) => Ok(()),
+        error = flow.progress.wait_until_cut() => Err(error),
+        () = flow.wait_until_idle(silence_max(flow)) => Ok(()),
+        () = drained => Ok(()),
     }
+}
+
+/// Uses the buffer of the thread, so that an idle flow needs none.
+async fn receive_response(socket: &UdpSocket) -> io::Result<(Vec<u8>, SocketAddr)> {
+    loop {
+        poll_fn(|context| socket.poll_recv_ready(context)).await?;
+        let copy = |buffer: &mut [u8]| {
+            socket.try_recv_from(buffer).map(|(count, from)| (buffer[..count].to_vec(), from))
+        };
+        match with_buffer(copy) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            received => return received,
+        }
+    }
+}
+
+fn silence_max(flow: &ConnectionActivity<'_>) -> Duration {
+    if flow.has_time_limits { MESH_UDP_IDLE_MAX } else { MESH_LATE_RESPONSE_WAIT }
 }
 
 /// Converts one end of an in-memory pipe to a stream. A task on this node is served through such a pipe, so that it can
@@ -204,6 +294,7 @@ mod tests {
 
     use model::object::TaskId;
     use model::object::ports::PortProtocol;
+    use model::wire::mesh::MeshAccess;
     use tokio::io::AsyncWriteExt;
 
     use super::super::gate::TaskGates;
@@ -244,8 +335,10 @@ mod tests {
             client.shutdown().await.unwrap();
             other
         };
+        let progress = Progress::new();
+        let flow = ConnectionActivity::new(MeshAccess::Published, &progress, None);
         let (carried, other) =
-            tokio::join!(forward_datagrams(into_stream(far), task, Some(&pass), None), script);
+            tokio::join!(forward_datagrams(into_stream(far), task, &flow, Some(pass)), script);
         carried.unwrap();
         assert_eq!(
             other.into_std().unwrap().recv_from(&mut [0; 16]).unwrap_err().kind(),

@@ -269,6 +269,10 @@ pub enum NodeProblemKind {
     ImageCopy(ImageDigest),
     /// The manager cannot listen on the cluster's TCP port for the API, or cannot open this port in its firewall.
     ApiPort,
+    /// The node accepts the connections of its containers before a task has accepted them.
+    UncheckedConnect,
+    /// The traffic process drops connections, requests or datagrams, because one of its limits is exhausted.
+    TrafficLimit,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

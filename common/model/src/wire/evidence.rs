@@ -102,8 +102,8 @@ impl PathFault {
                 "Images, volumes and logs cannot be transferred. Permit UDP port {port} between all nodes."
             ),
             Self::LargePacketsLost => {
-                "Connections open, but large packets are lost. Lower the MTU of the network \
-                interfaces to the MTU of the VPN or the router between them."
+                "Connections open, but large packets are lost. Let the VPN or the router between the nodes forward \
+                packets of 1,280 bytes."
                     .into()
             }
             Self::Unreachable => format!(

@@ -129,7 +129,7 @@ pub struct RoutedEndpoint {
     /// IP address of the task on each network of its service, except the ingress network.
     pub addresses: Vec<(NetworkId, IpAddr)>,
     pub state: EndpointState,
-    /// Hostname that the spec of the task sets, in lower case and with expanded templates. Empty if there is none.
+    /// Hostname of the task, in lower case. Without one in the spec, it is empty until the container exists.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hostname: String,
     /// Number of the version of the service that the task runs, for statistics.

@@ -218,13 +218,17 @@ fn lagging_manager(view: &ProblemView<'_>, node: &Node) -> Option<Problem> {
     })
 }
 
-/// Returns the problems that a node has reported about itself. Omits those with published ports and images. Also omits
+/// Returns the problems that a node has reported about itself. Omits those with published ports and images, and the missing
+/// check of connections, which most users cannot fix. Also omits
 /// mesh problems if no task or container on the node needs the mesh (see `uses_networks`).
 fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Problem> + 'a {
     let reported = node.description.iter().flat_map(|description| &description.problems);
     reported.take(NODE_PROBLEMS_MAX).filter_map(|reported| {
         let (kind, severity) = match reported.kind {
-            NodeProblemKind::Port(..) | NodeProblemKind::ImageCopy(_) => return None,
+            NodeProblemKind::Port(..) | NodeProblemKind::ImageCopy(_) | NodeProblemKind::UncheckedConnect => {
+                return None;
+            }
+            NodeProblemKind::TrafficLimit => ("limit-exhausted", ProblemSeverity::Warning),
             NodeProblemKind::Mesh if !uses_networks(tables, node) => return None,
             NodeProblemKind::Mesh => ("mesh-failing", ProblemSeverity::Error),
             NodeProblemKind::Traffic => ("mesh-failing", ProblemSeverity::Error),

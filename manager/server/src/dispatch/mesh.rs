@@ -16,7 +16,7 @@ use std::net::IpAddr;
 use control::domains;
 use model::object::ports::{PortConfig, PublishMode};
 use model::object::template::{TemplateValues, expand_hostname};
-use model::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
+use model::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus};
 use model::wire::assignment::AssignedNetwork;
 use model::wire::codec::encoded_bytes;
 use model::wire::mesh::{
@@ -296,9 +296,16 @@ pub fn endpoint(tables: &Tables, task: &Task) -> Option<RoutedEndpoint> {
         node: task.node?,
         addresses: addresses(tables, task).collect(),
         state,
-        hostname: hostname(tables, task).unwrap_or_default(),
+        hostname: hostname(tables, task).or_else(|| default_hostname(&task.status)).unwrap_or_default(),
         version: task.spec,
     })
+}
+
+/// Returns the hostname that the engine gives a container: the beginning of its ID. The node has reported the ID, and must
+/// not be able to claim any other name with it.
+pub(super) fn default_hostname(status: &TaskStatus) -> Option<String> {
+    let name = status.container.as_ref()?.id.get(..12)?;
+    name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')).then(|| name.into())
 }
 
 /// Returns the hostname that the spec of a task sets, in lower case.

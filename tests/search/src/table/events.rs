@@ -97,6 +97,7 @@ pub const EVENTS: &[TableEvent] = &[
     event("drain",              &[Single, Managers], "drain",                          Target,     &[Planned]),
     event("move",               &[Managers],        "move_volumes",                    WithData,   &[Planned, Slow]),
     event("release",            &[Managers],        "release_volumes",                 Target,     &[Lasting]),
+    event("small-path-mtu",     &[Workers],         "lower_path_mtu",                  Nothing,    &[Lasting, Slow]),
     event("new-join",           &[Workers],         "join_without_state",              Target,     &[Lasting, Slow]),
 ];
 

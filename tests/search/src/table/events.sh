@@ -70,7 +70,15 @@ drop_between_workers() {
   on "$TARGET" nft delete table ip fault
 }
 
-drop_large_packets() { drop_between_workers 'meta l4proto tcp meta length > 1300'; }
+drop_large_packets() { drop_between_workers 'meta l4proto tcp meta length > 1000'; }
+
+# The switch silently drops the packets of the target above the MTU of a VPN. The probes between nodes send large messages.
+lower_path_mtu() {
+  for node in $(all_nodes); do on "$node" ip link set eth0 gso_max_segs 1; done
+  ip -n "$PREFIX-switch" link set "port$TARGET" mtu 1280
+  sleep 60
+  if (swarm doctor || true) | grep -E '^(ERROR|WARNING): node'; then return 1; fi
+}
 
 restart_engine() {
   end_process "$TARGET" "$1" dockerd

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use model::limits::LOOK_TIME_MAX;
 use model::object::ports::PublishMode;
+use model::object::service::RuntimeKind;
 use model::object::{TaskId, TaskState};
 use model::wire::http::HttpTable;
 use traffic::names::DnsClient;
@@ -75,7 +76,8 @@ fn local_task(table: &TaskTable, task: TaskId) -> Option<LocalTask> {
     let has_started = matches!(status.state, TaskState::Starting | TaskState::Running) && !has_exited;
     let is_ready = status.state == TaskState::Running && status.ready;
     let is_stopping = order.must_end() || entry.stopping.is_some();
-    let client = DnsClient { is_starting: !is_ready && !is_stopping, ..dns_client(&order.spec) };
+    let container = (order.spec.task.runtime == RuntimeKind::Container).then_some(task);
+    let client = DnsClient { container, is_starting: !is_ready && !is_stopping, ..dns_client(&order.spec) };
     if status.state.is_final() || (!has_started && client.networks.is_empty()) {
         return None;
     }

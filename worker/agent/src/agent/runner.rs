@@ -16,6 +16,7 @@ mod listener;
 mod project_files;
 mod route_check;
 mod running;
+mod stop;
 mod writers;
 
 use std::sync::Arc;
@@ -23,7 +24,6 @@ use std::time::Duration;
 
 use model::limits::{LOOK_TIME_MAX, REMOVE_TIME_MAX, STOP_GRACE_DEFAULT};
 use model::metrics::Counter;
-use model::object::ports::PublishMode;
 use model::object::service::RuntimeKind;
 use model::object::task_error::TaskError;
 use model::object::{TaskId, TaskState, TaskStatus};
@@ -264,15 +264,7 @@ impl TaskRunner {
             status: &self.status,
             observed: self.observed.as_ref(),
             stopping: self.stopping.as_ref(),
-            needs_drain: !self.drained
-                && (self.desired.spec.ports.iter().any(|port| port.mode == PublishMode::Ingress)
-                    || self
-                        .shared
-                        .http
-                        .borrow()
-                        .routes
-                        .iter()
-                        .any(|route| route.service == self.desired.assigned.service)),
+            needs_drain: self.needs_drain(),
             needs_pre_stop: !container.extra.pre_stop.is_empty() && !self.pre_stop_done && self.setup.is_ok(),
             refusal,
             no_runtime: self.runtime.is_none(),
@@ -496,35 +488,8 @@ impl TaskRunner {
         }
     }
 
-    /// Waits until the task's connections through the routing mesh have finished, for at most the grace period.
-    async fn drain(&mut self) {
-        self.drained = true;
-        self.observed = None;
-        let open = self.shared.traffic().drain(self.task, self.grace()).await;
-        if open > 0 {
-            info!(task.id = %self.task, open, "stopping task with open connections");
-        }
-    }
-
     fn grace(&self) -> Duration {
         self.setup.as_ref().map_or(STOP_GRACE_DEFAULT, |setup| grace(setup))
-    }
-
-    /// Runs the pre-stop command of the task. The command may fail, and it may end the task itself.
-    async fn run_pre_stop(&mut self) {
-        self.pre_stop_done = true;
-        self.observed = None;
-        let (Some(runtime), Ok(setup)) = (&self.runtime, &self.setup) else { return };
-        let limit = grace(setup);
-        let command = &setup.spec.container.extra.pre_stop;
-        let ran = tokio::time::timeout(limit, runtime.exec(self.task, command, limit)).await;
-        match ran {
-            Ok(Ok(result)) => {
-                debug!(task.id = %self.task, code = result.code, "pre-stop command finished")
-            }
-            Ok(Err(error)) => info!(task.id = %self.task, %error, "pre-stop command failed"),
-            Err(_) => info!(task.id = %self.task, "pre-stop command timed out"),
-        }
     }
 
     fn succeeded(&mut self, step: &TaskStep, kind: Option<FallibleStep>) {

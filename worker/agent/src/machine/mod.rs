@@ -2,14 +2,17 @@
 //!
 //! - `procfs`: processes. `holder`: finds the process that has a port open. `port_owner`: checks that a port belongs to a
 //!   task. `foreign_ports`: remembers the ports of other programs.
-//! - `program`: runs `nft` and `ip`. `nft`: applies kernel rules. `alias_route`: the route for the addresses of callers.
+//! - `program`: runs `nft` and `ip`. `nft`, `iptables`: apply kernel rules. `packet_queue`: packets that wait for the
+//!   daemon. `alias_route`: the route for the addresses of callers.
 //!
 //! Not here: which rules and ports a node needs (`mesh`, `runtime`).
 
 pub mod alias_route;
 pub mod foreign_ports;
 pub mod holder;
+pub mod iptables;
 pub mod nft;
+pub mod packet_queue;
 pub mod port_owner;
 pub mod procfs;
 pub mod program;

@@ -1,6 +1,8 @@
 //! Applies packet filter rules with the program `nft`.
 
+use model::limits::MESH_LATE_RESPONSE_WAIT;
 use tokio::process::Command;
+use tokio::sync::OnceCell;
 
 use super::program;
 
@@ -13,4 +15,21 @@ pub fn delete_table(family: &str, table: &str) -> String {
 /// Applies all rules of the script, or none of them after an error. The error text is shown to users.
 pub async fn apply(script: &str) -> anyhow::Result<()> {
     program::run(Command::new("nft").args(["-f", "-"]).kill_on_drop(true), "nftables", script).await.map(drop)
+}
+
+/// Returns the definition of the timeout `late_responses`. With it, the kernel keeps the translation of a silent UDP flow for
+/// longer than 30 seconds. Returns `None` if the kernel has no such timeouts.
+pub async fn late_responses() -> Option<&'static str> {
+    static DEFINITION: OnceCell<Option<String>> = OnceCell::const_new();
+    let check = async || {
+        let seconds = MESH_LATE_RESPONSE_WAIT.as_secs();
+        let definition = format!(
+            "ct timeout late_responses {{ protocol udp; l3proto ip; policy = {{ unreplied: {seconds}, replied: {seconds} }}; }}"
+        );
+        let script = format!("table ip swarm-check {{\n{definition}\n}}\n");
+        let checked =
+            program::run(Command::new("nft").args(["--check", "-f", "-"]), "nftables", &script).await;
+        checked.is_ok().then_some(definition)
+    };
+    DEFINITION.get_or_init(check).await.as_deref()
 }

@@ -27,8 +27,12 @@ use traffic::orders::{ListenerId, ServedAddress};
 use traffic::table::MeshTable;
 
 use super::MeshState;
+use super::connect_check::ConnectCheck;
+use super::problems::TrafficProblem;
 use super::redirect::ping::PingTargets;
-use super::redirect::rules::{self, ContainerRules, ControlGroup, ProcessRules, RedirectedProcess};
+use super::redirect::rules::{
+    self, CLOSED_PORT, ContainerRules, ControlGroup, ProcessRules, RedirectedProcess,
+};
 use crate::machine::{Bridge, nft};
 use crate::runtime::dns_config::NODE_DNS_PORT;
 
@@ -55,10 +59,6 @@ const UNKNOWN_PROCESSES: &str = "process tasks on this node cannot resolve servi
 
 /// The cluster networks of each task on this node.
 type TaskNetworks = BTreeMap<TaskId, Vec<AssignedNetwork>>;
-
-/// Port to which connections are redirected if the mesh cannot listen for them. The mesh never listens on this port, so
-/// the kernel rejects the connections.
-const CLOSED_PORT: u16 = 9;
 
 struct ServedListener {
     /// Port on which the mesh accepts redirected connections of the tasks.
@@ -124,9 +124,15 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         // If the journal was lost, the agent does not know the running tasks until a manager responds. Their rules then
         // stay unchanged.
         let is_known = networks.values().any(|networks| !networks.is_empty());
-        let wanted = behind.as_ref().and_then(|bridge| {
-            if is_known || applied.containers.is_some() { isolated.container_rules(bridge) } else { None }
-        });
+        let wanted = match behind.as_ref().filter(|_| is_known || applied.containers.is_some()) {
+            Some(bridge) => {
+                if renew || applied.containers.is_none() {
+                    start_connect_check(&inner, bridge).await;
+                }
+                isolated.container_rules(bridge, nft::late_responses().await)
+            }
+            None => None,
+        };
         let table_name = container_table(inner.node);
         let done = apply(&table_name, wanted, &mut applied.containers, renew, rules::replace_container_rules);
         let problem = done.await.err().map(|error| format!("{error:#}"));
@@ -170,6 +176,16 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         // another DNS server, or a program that loads other firewall rules deletes the rules of this node.
         renew = timeout(pause, changed).await.is_err();
     }
+}
+
+async fn start_connect_check(inner: &Arc<MeshState>, bridge: &Bridge) {
+    let problem = ConnectCheck::ensure(inner, bridge).await.err().map(|error| {
+        format!(
+            "connections of containers to services succeed before the port is open, because the kernel or iptables lacks \
+             NFQUEUE: {error:#}"
+        )
+    });
+    inner.problems.set_traffic(TrafficProblem::UncheckedConnect, problem);
 }
 
 /// Replaces the rules in `table` if the wanted rules are not applied yet, or if `renew` is set. If no rules are wanted,
@@ -284,7 +300,11 @@ struct IsolatedTasks<'a> {
 }
 
 impl IsolatedTasks<'_> {
-    fn container_rules(&self, bridge: &Bridge) -> Option<ContainerRules> {
+    fn container_rules(
+        &self,
+        bridge: &Bridge,
+        late_responses: Option<&'static str>,
+    ) -> Option<ContainerRules> {
         let IpAddr::V4(node) = bridge.address else { return None };
         let has_internal = self.networks.values().flatten().any(|network| network.internal);
         let outside = || {
@@ -301,6 +321,7 @@ impl IsolatedTasks<'_> {
             outside: has_internal.then(outside),
             mesh_users: traffic::process::possible_users(),
             pings: self.pings.groups(&self.attached.containers.all(), self.networks),
+            late_responses,
         })
     }
 

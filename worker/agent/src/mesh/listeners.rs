@@ -15,6 +15,9 @@ use tokio::sync::watch;
 use traffic::dns;
 use traffic::orders::ListenerId;
 
+/// Size of the kernel's buffer for the datagrams of tasks.
+const BURST_BUFFER_BYTES: usize = 4 << 20;
+
 pub(super) type ListenerFiles = BTreeMap<ListenerId, Arc<Vec<OwnedFd>>>;
 
 #[derive(Default)]
@@ -51,6 +54,9 @@ impl Listeners {
         }
         let (socket, listener) = dns::bind_udp_and_tcp(address).await?;
         setsockopt(&listener, sockopt::TcpNoDelay, &true)?;
+        // Keepalive ends the connections of containers that no longer exist.
+        setsockopt(&listener, sockopt::KeepAlive, &true)?;
+        let _ = setsockopt(&socket, sockopt::RcvBufForce, &BURST_BUFFER_BYTES); // needs root
         let port = socket.local_addr()?.port();
         self.open(id, || Ok(vec![socket.into_std()?.into(), listener.into_std()?.into()]))?;
         Ok(port)

@@ -4,14 +4,16 @@
 //! - `supervisor`: keeps the traffic process running. `feed`: its orders. `relay`: its requests.
 //! - `listeners`: the open listeners. `ports`: opens published ports. `survey`: finds the ports of tasks in advance.
 //! - `attach`: serves tasks of this node: opens their DNS servers and listeners. `redirect`: kernel rules that redirect
-//!   connections of tasks to these listeners.
+//!   connections of tasks to these listeners. `connect_check`: holds a connection until a task has accepted it.
 //! - `firewall`: checks whether a firewall blocks published ports or tasks. `paths`: probes other nodes.
-//! - `view`, `metrics`: present the statistics to users and to Prometheus.
+//! - `view`, `metrics`: present the statistics to users and to Prometheus. `drops`: reports exhausted limits.
 //!
 //! The mesh never queries a manager: it uses the last known services and endpoints, and gossip reports which nodes are
 //! dead.
 
 mod attach;
+mod connect_check;
+mod drops;
 mod feed;
 mod firewall;
 mod listeners;
@@ -43,7 +45,7 @@ use tokio::sync::{broadcast, watch};
 use traffic::dns::TaskDirectory;
 use traffic::http::stats::{ResponsesByVersion, write_metrics};
 use traffic::load::MeshTraffic;
-use traffic::orders::{MeshSender, NodeAddress, TaskLocation, TrafficRequest};
+use traffic::orders::{MeshSender, NodeAddress, TaskLocation, TrafficCondition, TrafficRequest};
 use traffic::stats::StatsByService;
 use traffic::table::MeshTable;
 use transport::{Peer, StreamOpener, TransportStream};
@@ -104,6 +106,7 @@ struct MeshState {
     locations: watch::Sender<BTreeMap<TaskId, TaskLocation>>,
     listeners: Listeners,
     problems: ProblemTracker,
+    connect_check: connect_check::ConnectCheck,
     broken_paths: watch::Sender<BTreeMap<NodeId, PathFault>>,
     wakes: broadcast::Sender<ServiceId>,
 }
@@ -137,6 +140,7 @@ impl Mesh {
             locations: watch::Sender::default(),
             listeners: Listeners::default(),
             problems: ProblemTracker::default(),
+            connect_check: connect_check::ConnectCheck::default(),
             broken_paths: watch::Sender::default(),
             wakes: broadcast::Sender::new(WAKES_MAX),
         });
@@ -216,6 +220,9 @@ impl Mesh {
     pub async fn metrics(&self, page: &mut MetricsPage) {
         let (table, taken, served) = self.0.numbers().await;
         metrics::write(page, &table, &taken, &served, self.problems().borrow().list().len());
+        let condition: Option<TrafficCondition> =
+            self.0.agent.shared.traffic().ask(TrafficRequest::Condition).await;
+        drops::write_metrics(page, &condition.unwrap_or_default().drops);
         write_metrics(page, &table, &self.responses().await.unwrap_or_default());
     }
 

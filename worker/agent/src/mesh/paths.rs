@@ -10,10 +10,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use model::object::NodeId;
 use model::wire::evidence::{BROKEN_PATHS_MAX, PathFault};
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use traffic::orders::TrafficRequest;
-use transport::traffic_tls::TrafficTls;
+use transport::traffic_tls::{TrafficTls, connect_tcp};
 use transport::{Peer, StreamKind};
 
 use super::MeshState;
@@ -57,7 +56,7 @@ pub(super) async fn follow(inner: Arc<MeshState>) {
 pub(super) async fn probe(inner: &MeshState, peer: Peer) -> Option<PathFault> {
     let tls = TrafficTls::new(inner.nodes.borrow().identity.as_ref()?).ok()?;
     let over_tcp = async {
-        let Ok(Ok(stream)) = timeout(STEP_WAIT, TcpStream::connect(peer.addr)).await else {
+        let Ok(Ok(stream)) = timeout(STEP_WAIT, connect_tcp(peer.addr)).await else {
             return Some(PathFault::NoTcp);
         };
         match timeout(STEP_WAIT, tls.echo(stream, peer)).await {

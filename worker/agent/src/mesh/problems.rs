@@ -31,6 +31,8 @@ pub(super) enum TrafficProblem {
     NotListening,
     /// This node cannot open links to some nodes.
     Blocked,
+    UncheckedConnect,
+    ExhaustedLimit,
 }
 
 impl MeshProblems {
@@ -46,6 +48,8 @@ impl MeshProblems {
             let kind = match problem {
                 TrafficProblem::NotRunning => NodeProblemKind::Traffic,
                 TrafficProblem::NotListening | TrafficProblem::Blocked => NodeProblemKind::MeshFallback,
+                TrafficProblem::UncheckedConnect => NodeProblemKind::UncheckedConnect,
+                TrafficProblem::ExhaustedLimit => NodeProblemKind::TrafficLimit,
             };
             NodeProblem { kind, text: text.clone() }
         });

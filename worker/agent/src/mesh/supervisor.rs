@@ -22,10 +22,11 @@ use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 use traffic::channel::FileChannel;
-use traffic::orders::{ListenerId, TrafficGreeting, TrafficOrder, TrafficRequest};
+use traffic::orders::{ListenerId, TrafficCondition, TrafficGreeting, TrafficOrder, TrafficRequest};
 use traffic::process::{self, SOCKET_NAME};
 use transport::mux::{Mux, MuxLane, MuxRole};
 
+use super::drops::RecentDrops;
 use super::feed::{OrderFeed, PreparedOrder};
 use super::listeners::ListenerFiles;
 use super::problems::TrafficProblem;
@@ -138,14 +139,14 @@ fn knows_callers(inner: &MeshState) -> bool {
     inner.agent.task_networks().iter().all(|(task, networks)| networks.is_empty() || known.contains(task))
 }
 
-/// Regularly checks that the traffic process responds, and reports the nodes that it cannot reach.
+/// Regularly checks that the traffic process responds, and reports its exhausted limits and the nodes that it cannot reach.
 pub(super) async fn check(inner: Arc<MeshState>) {
     let mut silent_checks = 0;
+    let mut recent_drops = RecentDrops::default();
     loop {
         sleep(CHECK_PERIOD).await;
         let relays = inner.agent.shared.traffic();
-        let Some(blocked) = relays.ask::<Vec<std::net::SocketAddr>>(TrafficRequest::BlockedNodes).await
-        else {
+        let Some(TrafficCondition { blocked, drops }) = relays.ask(TrafficRequest::Condition).await else {
             silent_checks = (silent_checks + 1) % SILENT_CHECKS_MAX;
             if silent_checks == 0 {
                 relays.close_current();
@@ -153,6 +154,8 @@ pub(super) async fn check(inner: Arc<MeshState>) {
             continue;
         };
         silent_checks = 0;
+        inner.connect_check.send_heartbeat();
+        inner.problems.set_traffic(TrafficProblem::ExhaustedLimit, recent_drops.update(&drops, CHECK_PERIOD));
         let shown: Vec<String> = blocked.iter().take(BLOCKED_NODES_SHOWN).map(ToString::to_string).collect();
         let more = if blocked.len() > shown.len() { " and other nodes" } else { "" };
         let problem = format!(

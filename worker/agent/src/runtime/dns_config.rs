@@ -51,6 +51,7 @@ pub fn dns_client(spec: &AssignedSpec) -> DnsClient {
     DnsClient {
         networks: networks.collect(),
         service: Some(spec.service),
+        container: None,
         stack: spec.service_labels.get(STACK_LABEL).filter(|stack| !stack.is_empty()).cloned(),
         resolvers: dns.flat_map(|dns| &dns.nameservers).filter_map(|address| address.parse().ok()).collect(),
         is_internal: !spec.networks.is_empty() && spec.networks.iter().all(|network| network.internal),
@@ -124,6 +125,7 @@ mod tests {
             })
         };
         let expected = DnsClient {
+            container: None,
             is_starting: false,
             networks: vec![NetworkId(9), NetworkId(3)],
             service: Some(ServiceId(1)),

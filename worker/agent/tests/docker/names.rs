@@ -75,6 +75,7 @@ fn serve(node: &DockerTestNode, on: HashMap<TaskId, NetworkId>) {
             resolv_conf: RESOLV_CONF.into(),
             mesh: None,
             resolver_port: RESOLVER_PORT,
+            drops: Default::default(),
             rate: QueryRate::default(),
             random: Box::new(SystemRandom),
             clock: Arc::new(SystemClock),

@@ -30,7 +30,7 @@ use model::limits::{DNS_CONNECTIONS_PER_SOURCE_MAX, DNS_UNKNOWN_CLIENT_WAIT};
 use model::random::Random;
 use model::rate_limit::RateLimiter;
 use model::time::Clock;
-use system::permits::PermitPool;
+use system::permits::{PermitPool, PoolPermit};
 use system::shutdown::BackgroundTasks;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::watch;
@@ -41,6 +41,7 @@ pub use self::forward::{ForwardedQuery, MeshExchange, exchange_on_stream};
 use self::message::{DecodedMessage, DnsQuery};
 pub use self::task_directory::{NetworkNotReady, TaskDirectory};
 use super::names::{DnsClient, NameAnswer, Zone};
+use crate::limits::{DropCounts, TrafficLimit};
 use crate::marks::mark;
 
 /// Maximum sustained number of DNS queries per second for each task. Further queries are dropped.
@@ -97,6 +98,7 @@ pub struct DnsSettings {
     /// Reaches DNS servers at addresses of cluster networks. `None` if no mesh runs.
     pub mesh: Option<MeshExchange>,
     pub rate: QueryRate,
+    pub drops: DropCounts,
     pub random: Box<dyn Random>,
     pub clock: Arc<dyn Clock>,
 }
@@ -182,6 +184,7 @@ struct DnsServer {
     pace: Mutex<RateLimiter<Option<IpAddr>>>,
     /// Incremented with each response, so that successive responses begin with different tasks of a service.
     turn: AtomicU64,
+    drops: DropCounts,
     clock: Arc<dyn Clock>,
     tasks: BackgroundTasks,
 }
@@ -196,10 +199,21 @@ enum QueryAction {
 
 impl DnsServer {
     fn new(settings: DnsSettings, ourselves: SocketAddr, tasks: BackgroundTasks) -> Self {
-        let DnsSettings { askers, zone, resolv_conf, resolver_port, mesh, rate, mut random, clock, .. } =
-            settings;
+        let DnsSettings {
+            askers,
+            zone,
+            resolv_conf,
+            resolver_port,
+            mesh,
+            rate,
+            drops,
+            mut random,
+            clock,
+            ..
+        } = settings;
         Self {
             askers,
+            drops,
             turn: random.next_u64().into(),
             forwarder: Forwarder::new(resolv_conf, resolver_port, ourselves, random, zone.clone(), mesh),
             zone,
@@ -214,6 +228,11 @@ impl DnsServer {
         }
     }
 
+    /// Returns `None` if too many queries are being forwarded.
+    fn forward_permit(&self, source: IpAddr) -> Option<PoolPermit<IpAddr>> {
+        self.drops.count_refusal(TrafficLimit::DnsQueries, self.forwarder.permit(source))
+    }
+
     /// Processes a received message. Creates the response immediately if no other DNS server is needed. `bytes_max` is
     /// the maximum size of a response over TCP. It is `None` for UDP, where the client's query determines the maximum.
     fn handle_message(
@@ -226,6 +245,7 @@ impl DnsServer {
         let source = asker.is_some().then_some(from);
         let now = self.clock.monotonic();
         if !self.pace.lock().expect("no holder panics").try_acquire(&source, now) {
+            self.drops.add(TrafficLimit::DnsQueries);
             return QueryAction::Drop;
         }
         let question = match message::read(bytes) {

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::{DnsServer, QueryAction};
+use crate::limits::TrafficLimit;
 use crate::names::DnsClient;
 
 /// How long a TCP connection to the DNS server can be open without a complete query, and how long the client can
@@ -64,7 +65,7 @@ async fn answer(
     match server.handle_message(bytes, from.ip(), asker, None) {
         QueryAction::Answer(answer) => send(socket, &answer, from).await,
         QueryAction::Forward(question, asker) => {
-            let Some(place) = server.forwarder.permit(from.ip()) else {
+            let Some(place) = server.forward_permit(from.ip()) else {
                 return send(socket, &question.failure(), from).await;
             };
             let server = server.clone();
@@ -90,7 +91,10 @@ pub async fn tcp(server: Arc<DnsServer>, listener: TcpListener) {
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
-                let Some(place) = server.connections.try_acquire(&from.ip()) else { continue };
+                let place = server.connections.try_acquire(&from.ip());
+                let Some(place) = server.drops.count_refusal(TrafficLimit::DnsQueries, place) else {
+                    continue;
+                };
                 let (server, tasks) = (server.clone(), server.tasks.clone());
                 tasks.spawn_until_stopped(async move {
                     if let Err(error) = connection(&server, stream, from.ip()).await {
@@ -121,7 +125,7 @@ async fn connection(server: &DnsServer, mut stream: TcpStream, from: IpAddr) -> 
         let asker = (server.askers.find)(from);
         let answer = match server.handle_message(&message, from, asker, Some(DNS_ANSWER_BYTES_MAX)) {
             QueryAction::Answer(answer) => answer,
-            QueryAction::Forward(question, asker) => match server.forwarder.permit(from) {
+            QueryAction::Forward(question, asker) => match server.forward_permit(from) {
                 Some(_place) => {
                     let answer = server.forwarder.forward(PortProtocol::Tcp, &question, &asker, from).await;
                     answer.unwrap_or_else(|| question.failure())

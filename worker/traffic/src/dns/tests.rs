@@ -74,6 +74,7 @@ impl DnsFixture {
             resolver_port: port,
             mesh: None,
             rate,
+            drops: Default::default(),
             random: Box::new(SystemRandom),
             clock: Arc::new(SystemClock),
         };

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -12,6 +13,9 @@ use hyper::StatusCode;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
+
+use super::server::RequestPermit;
+use crate::progress::Progress;
 
 /// Longest pause in the body of a request. After it, the request fails.
 const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -34,9 +38,48 @@ where
     body.map_err(convert).boxed_unsync()
 }
 
+/// Returns the body of a task's response, which keeps `permit` and records the progress of the request.
+pub fn of_task(body: HttpBody, permit: RequestPermit, is_http10: bool) -> HttpBody {
+    TaskResponseBody { body, permit, is_http10 }.boxed_unsync()
+}
+
+struct TaskResponseBody {
+    body: HttpBody,
+    permit: RequestPermit,
+    /// With HTTP/1.0, the end of the connection can mark the end of the body. Only a reset then shows a failure.
+    is_http10: bool,
+}
+
+impl Body for TaskResponseBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        let progress = &self.permit.share.progress;
+        match frame {
+            Some(Err(_)) if self.is_http10 => progress.cut(),
+            _ => progress.record(),
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
 /// The body of a request, with limits of its size and its pauses.
 pub struct LimitedUpload {
     body: Incoming,
+    progress: Arc<Progress>,
     bytes_left: u64,
     /// Set for gRPC, whose clients can be silent for any time.
     may_pause: bool,
@@ -48,11 +91,12 @@ pub struct LimitedUpload {
 impl LimitedUpload {
     pub fn new(
         body: Incoming,
+        progress: Arc<Progress>,
         bytes_max: u64,
         may_pause: bool,
         failure: oneshot::Sender<StatusCode>,
     ) -> Self {
-        Self { body, bytes_left: bytes_max, may_pause, pause: None, failure: Some(failure) }
+        Self { body, progress, bytes_left: bytes_max, may_pause, pause: None, failure: Some(failure) }
     }
 }
 
@@ -72,6 +116,7 @@ impl Body for LimitedUpload {
                     Some(left) => {
                         self.bytes_left = left;
                         self.pause = None;
+                        self.progress.record();
                         return Poll::Ready(Some(Ok(frame)));
                     }
                     None => StatusCode::PAYLOAD_TOO_LARGE,

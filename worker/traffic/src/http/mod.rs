@@ -4,7 +4,7 @@
 //! client ── server: TLS, limits ── request: route, checks ── task: connection through the mesh ──▶ task
 //! ```
 //!
-//! - `routes`: the routes and certificates of this node. `server`: one connection of a client.
+//! - `routes`: the routes and certificates of this node. `server`, `socket`: one connection of a client.
 //! - `request`: one request. `head`: the rules for hosts, paths and headers. `password`, `apr1`: basic
 //!   authentication. `request_id`: the IDs of a request.
 //! - `task`: sends a request to a task, and repeats it if this is safe. `pool`: open connections to tasks.
@@ -24,14 +24,13 @@ mod request_id;
 mod results;
 mod routes;
 mod server;
+mod socket;
 pub mod stats;
 mod task;
 
 use std::sync::{Arc, OnceLock};
 
-use model::object::ServiceId;
 use model::wire::http::HttpTable;
-use system::permits::PermitPool;
 use tokio::sync::{Semaphore, watch};
 use transport::domain_tls::DomainTls;
 
@@ -41,6 +40,11 @@ use self::results::RouteResults;
 use self::routes::RouteIndex;
 pub(super) use self::server::serve;
 use self::stats::HttpStats;
+use crate::limits::{DropCounts, TrafficLimit};
+use crate::shares::ResourceBudget;
+
+/// Maximum number of requests in progress on this node, without WebSockets. Further ones get the status 503.
+const REQUESTS_MAX: usize = 20_000;
 
 pub(super) struct HttpServer {
     pub(super) routes: watch::Sender<Arc<RouteIndex>>,
@@ -50,8 +54,9 @@ pub(super) struct HttpServer {
     /// Permits one password check at a time, so that hashing uses at most one processor.
     hashing: Arc<Semaphore>,
     connections: ClientQuota,
-    requests: ClientQuota,
-    service_requests: Arc<PermitPool<ServiceId>>,
+    client_requests: ClientQuota,
+    /// The requests in progress that have a route.
+    pub(super) requests: ResourceBudget,
     /// Requests that wait for a challenge.
     challenges: ClientQuota,
     untrusted: OnceLock<Option<DomainTls>>,
@@ -59,8 +64,8 @@ pub(super) struct HttpServer {
 }
 
 impl HttpServer {
-    pub fn new() -> Self {
-        let (routes, pool, stats, connections, requests, challenges, untrusted) = Default::default();
+    pub fn new(drops: &DropCounts) -> Self {
+        let (routes, pool, stats, connections, client_requests, challenges, untrusted) = Default::default();
         Self {
             routes,
             pool,
@@ -68,8 +73,8 @@ impl HttpServer {
             results: RouteResults::default(),
             hashing: Arc::new(Semaphore::new(1)),
             connections,
-            requests,
-            service_requests: PermitPool::new(usize::MAX, server::SERVICE_REQUESTS_MAX),
+            client_requests,
+            requests: ResourceBudget::new(TrafficLimit::HttpRequests, REQUESTS_MAX, drops),
             challenges,
             untrusted,
             local: Default::default(),

@@ -1,7 +1,7 @@
 //! Connections to tasks, which are kept open for further requests.
 //!
 //! hyper uses each connection through a pipe in memory, whose other end is forwarded like a client of a published
-//! port. Statistics, and the end of connections to a stopping task, therefore work in the same way.
+//! port. Statistics therefore work in the same way, and a stopping task waits for these connections.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -15,18 +15,20 @@ use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use model::object::TaskId;
+use model::object::{ServiceId, TaskId};
 use model::wire::http::HttpRoute;
-use model::wire::mesh::RoutedEndpoint;
+use model::wire::mesh::{EndpointState, MeshAccess, RoutedEndpoint};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::Instant;
 
 use super::body::HttpBody;
 use super::request::side;
 use super::server::StreamSpawner;
+use crate::activity::ConnectionActivity;
 use crate::balancer::TaskLoad;
 use crate::connect::TaskConnection;
-use crate::shares::SocketShare;
+use crate::shares::ResourceShare;
+use crate::table::MeshTable;
 use crate::{TrafficState, listen};
 
 /// Idle connections are closed after this time, which is shorter than the limit of most servers.
@@ -37,15 +39,17 @@ const PIPE_BYTES: usize = 64 << 10;
 
 type IdleConnections = VecDeque<(http1::SendRequest<HttpBody>, Instant)>;
 
-/// The idle connections by task and port, the oldest first.
+/// The idle connections by service, task and port, the oldest first.
 #[derive(Default)]
-pub struct ConnectionPool(Mutex<HashMap<(TaskId, u16), IdleConnections>>);
+pub struct ConnectionPool(Mutex<HashMap<(ServiceId, TaskId, u16), IdleConnections>>);
 
 impl ConnectionPool {
-    pub fn close_expired(&self) {
-        self.0.lock().expect("no holder panics").retain(|_, idle| {
+    /// Closes expired connections, and those that would delay the stop of their task.
+    pub fn close_unneeded(&self, table: &MeshTable) {
+        self.0.lock().expect("no holder panics").retain(|(service, task, _), idle| {
             idle.retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIME_MAX);
-            !idle.is_empty()
+            let endpoint = table.service(*service).and_then(|known| known.endpoint(*task));
+            !idle.is_empty() && endpoint.is_some_and(|endpoint| endpoint.state != EndpointState::Leaving)
         });
     }
 }
@@ -53,6 +57,7 @@ impl ConnectionPool {
 /// A connection that one request uses. It counts as load of its task, and returns to the pool when it is dropped.
 pub struct BorrowedConnection {
     inner: Arc<TrafficState>,
+    service: ServiceId,
     pub task: TaskId,
     pub version: u64,
     port: u16,
@@ -68,20 +73,28 @@ enum TaskSender {
 
 impl BorrowedConnection {
     pub(super) fn idle(inner: &Arc<TrafficState>, endpoint: &RoutedEndpoint, port: u16) -> Option<Self> {
-        let RoutedEndpoint { task, version, .. } = *endpoint;
+        let RoutedEndpoint { service, task, version, .. } = *endpoint;
         let sender = {
             let mut pool = inner.http.pool.0.lock().expect("no holder panics");
-            let idle = pool.get_mut(&(task, port))?;
+            let idle = pool.get_mut(&(service, task, port))?;
             idle.remove(idle.iter().rposition(|(sender, _)| sender.is_ready())?)?.0
         };
         let sender = Some(TaskSender::Http1(sender));
-        Some(Self { inner: inner.clone(), task, version, port, sender, load: TaskLoad::new(inner, task) })
+        Some(Self {
+            inner: inner.clone(),
+            service,
+            task,
+            version,
+            port,
+            sender,
+            load: TaskLoad::new(inner, task),
+        })
     }
 
     pub(super) async fn open(
         inner: &Arc<TrafficState>,
         TaskConnection { end, busy, tally }: TaskConnection,
-        mut share: SocketShare,
+        share: ResourceShare,
         route: &HttpRoute,
     ) -> Option<Self> {
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
@@ -90,7 +103,8 @@ impl BorrowedConnection {
         let near = tokio::io::join(recv.chain(EndOfPipe(has_failed.clone())), send);
         inner.tasks.spawn_until_stopped(async move {
             let mut far = side(far);
-            let result = listen::forward_to_end(&mut far, end, &tally, &mut share).await;
+            let flow = ConnectionActivity::new(MeshAccess::Published, &share.progress, Some(&tally));
+            let result = listen::forward_to_end(&mut far, end, &flow, &share).await;
             has_failed.store(result.is_err(), Ordering::Release);
         });
         let near = TokioIo::new(near);
@@ -111,7 +125,15 @@ impl BorrowedConnection {
             inner.table.borrow().service(route.service).and_then(|known| Some(known.endpoint(task)?.version));
         let version = version.unwrap_or_default();
         let sender = Some(sender);
-        Some(Self { inner: inner.clone(), task, version, port: route.port, sender, load: busy })
+        Some(Self {
+            inner: inner.clone(),
+            service: route.service,
+            task,
+            version,
+            port: route.port,
+            sender,
+            load: busy,
+        })
     }
 
     pub async fn send(&mut self, request: Request<HttpBody>) -> hyper::Result<Response<Incoming>> {
@@ -141,7 +163,7 @@ impl Drop for BorrowedConnection {
         let Some(TaskSender::Http1(sender)) = self.sender.take() else { return };
         if !sender.is_closed() {
             let mut pool = self.inner.http.pool.0.lock().expect("no holder panics");
-            let idle = pool.entry((self.task, self.port)).or_default();
+            let idle = pool.entry((self.service, self.task, self.port)).or_default();
             if idle.len() >= IDLE_CONNECTIONS_MAX {
                 idle.pop_front();
             }

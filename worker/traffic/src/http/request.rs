@@ -9,7 +9,7 @@ use hyper::http::request::Parts;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
-use model::wire::http::HttpRoute;
+use model::wire::mesh::MeshAccess;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout};
 use tracing::info;
@@ -22,7 +22,9 @@ use super::request_id::RequestIds;
 use super::routes::ServedRoute;
 use super::server::{HEAD_BYTES_MAX, HttpClientConnection, find_challenge};
 use super::task::{self, TaskRequest};
+use crate::activity::ConnectionActivity;
 use crate::forward::{ConnectionSide, forward_connection};
+use crate::limits::TrafficLimit;
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 /// Load balancers check this path, with any domain or none.
@@ -79,20 +81,30 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
     let ids = RequestIds::assign(&mut head.headers);
     let method = head.method.clone();
     let uri = head.uri.clone();
-    let permit = inner.http.service_requests.try_acquire(&route.service);
-    let (mut response, version) = if permit.is_none() {
-        (page(StatusCode::SERVICE_UNAVAILABLE, "too many requests are in progress"), None)
-    } else if route.redirects && !origin.is_https && !route.is_closed {
-        (redirect(&head, &target, https_port), None)
-    } else if let Some(rejection) = check(client, served, &head, origin, content.size_hint().lower()).await {
-        (rejection, None)
-    } else {
-        let result =
-            inner.http.results.begin(route, origin.address, content.is_end_stream().then_some(arrived));
-        let forwarded = forward(client, route, (head, content), &target, origin).await;
-        result.end(forwarded.as_ref().map_or_else(|status| *status, |(response, _)| response.status()));
-        forwarded
-            .unwrap_or_else(|status| (page(status, "the service has not responded to this request"), None))
+    let is_http10 = head.version == Version::HTTP_10;
+    let permit = client.admit(route.service, origin.address);
+    let (mut response, version) = match &permit {
+        None => (page(StatusCode::SERVICE_UNAVAILABLE, "too many requests are in progress"), None),
+        Some(_) if route.redirects && !origin.is_https && !route.is_closed => {
+            (redirect(&head, &target, https_port), None)
+        }
+        Some(permit) => match check(client, served, &head, origin, content.size_hint().lower()).await {
+            Some(rejection) => (rejection, None),
+            None => {
+                let result = inner.http.results.begin(
+                    route,
+                    origin.address,
+                    content.is_end_stream().then_some(arrived),
+                );
+                let request = TaskRequest { route, head, origin, progress: &permit.share.progress };
+                let forwarded = forward(client, request, content, &target).await;
+                result
+                    .end(forwarded.as_ref().map_or_else(|status| *status, |(response, _)| response.status()));
+                forwarded.unwrap_or_else(|status| {
+                    (page(status, "the service has not responded to this request"), None)
+                })
+            }
+        },
     };
     ids.set_header(response.headers_mut());
     route.response_headers.iter().for_each(|(name, value)| head::set(response.headers_mut(), name, value));
@@ -107,7 +119,11 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
         info!(service.id = %route.service, client = %origin.address, %method, host, path, status, time_ms,
             request_id = ids.request(), traceparent = ids.traceparent(), "HTTP request");
     }
-    response.map(|content| body::holding(content, permit))
+    // The pages of this process keep no permit. Otherwise, clients that never read them could block all routes.
+    match permit.filter(|_| version.is_some()) {
+        Some(permit) => response.map(|content| body::of_task(content, permit, is_http10)),
+        None => response,
+    }
 }
 
 /// Returns the response if the route rejects the request.
@@ -143,6 +159,7 @@ async fn check(
                 return with_header(response, "www-authenticate", "Basic realm=\"swarm\", charset=\"UTF-8\"");
             }
             Ok(None) | Err(_) => {
+                client.inner.drops.add(TrafficLimit::PasswordChecks);
                 return Some(page(StatusCode::SERVICE_UNAVAILABLE, "too many passwords are being checked"));
             }
         }
@@ -153,10 +170,9 @@ async fn check(
 
 async fn forward(
     client: &Arc<HttpClientConnection>,
-    route: &HttpRoute,
-    (mut head, content): (Parts, Incoming),
+    TaskRequest { route, mut head, origin, progress }: TaskRequest<'_>,
+    content: Incoming,
     target: &RequestTarget,
-    origin: RequestOrigin,
 ) -> Result<VersionedResponse, StatusCode> {
     let is_websocket = !route.is_h2c && head::is_websocket(&head.headers);
     let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| is_websocket);
@@ -187,7 +203,7 @@ async fn forward(
     head.uri = url.parse().map_err(|_| StatusCode::BAD_REQUEST)?;
     head.version = if route.is_h2c { Version::HTTP_2 } else { Version::HTTP_11 };
     let (mut response, version) =
-        task::send(&client.inner, TaskRequest { route, head, origin }, content).await?;
+        task::send(&client.inner, TaskRequest { route, head, origin, progress }, content).await?;
     head::remove_connection_headers(response.headers_mut());
     *response.version_mut() = Version::HTTP_11;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -196,7 +212,7 @@ async fn forward(
         set_websocket(response.headers_mut());
         // The body counts as load of the task for as long as it exists.
         let load = std::mem::replace(response.body_mut(), body::full(""));
-        client.inner.tasks.spawn_until_stopped(join_websocket(ends, (client.clone(), load)));
+        client.inner.tasks.spawn_until_stopped(join_websocket(ends, client.clone(), load));
     }
     Ok((response, Some(version)))
 }
@@ -206,11 +222,19 @@ fn set_websocket(headers: &mut hyper::HeaderMap) {
     head::set(headers, "upgrade", "websocket");
 }
 
-async fn join_websocket((client, task): (OnUpgrade, OnUpgrade), _guards: impl Send) {
+async fn join_websocket(
+    (client, task): (OnUpgrade, OnUpgrade),
+    connection: Arc<HttpClientConnection>,
+    _load: HttpBody,
+) {
     if let Ok((client, task)) = tokio::try_join!(client, task) {
         let mut client = side(TokioIo::new(client));
         let mut task = side(TokioIo::new(task));
-        let _ = forward_connection(&mut client, &mut task, None, None).await; // both sides are closed either way
+        let progress = &connection.share.progress;
+        let flow = ConnectionActivity::new(MeshAccess::Published, progress, None);
+        if forward_connection(&mut client, &mut task, &flow, None).await.is_err() {
+            progress.cut();
+        }
     }
 }
 

@@ -23,12 +23,15 @@ use tokio::time::timeout;
 use transport::domain_tls::{DomainHandshake, DomainTls};
 use transport::tls::TlsIo;
 
-use super::body::{self, HttpBody};
+use super::body::HttpBody;
 use super::proxies::is_trusted;
 use super::quota::ClientPermit;
 use super::request;
 use super::routes::RouteIndex;
-use crate::shares::SocketShare;
+use super::socket::ClientSocket;
+use crate::limits::TrafficLimit;
+use crate::progress::Progress;
+use crate::shares::ResourceShare;
 use crate::{TrafficState, proxy};
 
 /// The connections of clients share their sockets like one service, because their routes are not known yet.
@@ -46,10 +49,6 @@ const WINDOW_BYTES_MAX: u32 = 256 << 10;
 /// Maximum number of connections, and of requests in progress, of a client that is no trusted proxy. Further ones are
 /// rejected.
 const CLIENT_LOAD_MAX: usize = 1_000;
-/// Maximum number of requests in progress on this node, without WebSockets. Further ones get the status 503.
-const REQUESTS_MAX: usize = 20_000;
-/// The part of `REQUESTS_MAX` that one service can use, so that a service that hangs or is attacked blocks no other one.
-pub(super) const SERVICE_REQUESTS_MAX: usize = REQUESTS_MAX / 2;
 /// How long an ACME server waits for a challenge that has not reached this node yet.
 const CHALLENGE_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of requests of one client, and of all clients, that wait for a challenge. They have passed no limit of a
@@ -64,7 +63,28 @@ pub struct HttpClientConnection {
     pub is_tls: bool,
     requests: AtomicU64,
     load_max: usize,
-    _share: (SocketShare, ClientPermit),
+    pub share: ResourceShare,
+    _permit: ClientPermit,
+}
+
+/// Lets a request for a route proceed. Its units are released when this value is dropped.
+pub struct RequestPermit {
+    pub share: ResourceShare,
+    _of_client: ClientPermit,
+    /// Keeps the connection from counting as idle.
+    _connection: Arc<HttpClientConnection>,
+}
+
+impl HttpClientConnection {
+    /// Returns `None` if the client or the service has too many requests in progress. `client` is the address behind a trusted
+    /// proxy.
+    pub fn admit(self: &Arc<Self>, service: ServiceId, client: IpAddr) -> Option<RequestPermit> {
+        let TrafficState { http, drops, .. } = &*self.inner;
+        let of_client = http.client_requests.take(self.peer.ip(), self.load_max, usize::MAX);
+        let of_client = drops.count_refusal(TrafficLimit::HttpRequests, of_client)?;
+        let share = http.requests.take(service, client, Progress::of_request(&self.share.progress))?;
+        Some(RequestPermit { share, _of_client: of_client, _connection: self.clone() })
+    }
 }
 
 #[derive(Clone)]
@@ -83,24 +103,35 @@ pub(crate) async fn serve(
     is_tls: bool,
 ) -> io::Result<()> {
     if is_trusted(inner, peer.ip()) {
-        let _waiting = inner.shares.take(CLIENTS, peer.ip()).ok_or(io::ErrorKind::ConnectionRefused)?;
+        let _waiting =
+            inner.shares.take(CLIENTS, peer.ip(), Progress::new()).ok_or(io::ErrorKind::ConnectionRefused)?;
         peer = timeout(HEAD_TIME_MAX, Box::pin(proxy::read_if_present(&mut stream))).await??.unwrap_or(peer);
     }
     let load_max = if is_trusted(inner, peer.ip()) { usize::MAX } else { CLIENT_LOAD_MAX };
     let permit = inner.http.connections.take(peer.ip(), load_max, usize::MAX);
-    let share = inner.shares.take(CLIENTS, peer.ip()).zip(permit).ok_or(io::ErrorKind::ConnectionRefused)?;
+    let permit = inner
+        .drops
+        .count_refusal(TrafficLimit::HttpConnections, permit)
+        .ok_or(io::ErrorKind::ConnectionRefused)?;
+    let progress = Progress::new();
+    let share =
+        inner.shares.take(CLIENTS, peer.ip(), progress.clone()).ok_or(io::ErrorKind::ConnectionRefused)?;
     // The kernel closes the connection of a client that does not read.
     rustix::net::sockopt::set_tcp_user_timeout(&stream, MESH_STALL_MAX.as_millis() as u32)?;
+    let socket = ClientSocket { stream, progress: progress.clone() };
     // The future is boxed, so that idle connections do not keep its memory.
-    let (stream, is_http2) =
-        timeout(HEAD_TIME_MAX, Box::pin(open(inner, stream, peer.ip(), is_tls))).await??;
+    let (stream, is_http2) = tokio::select! {
+        opened = timeout(HEAD_TIME_MAX, Box::pin(open(inner, socket, peer.ip(), is_tls))) => opened??,
+        error = progress.wait_until_cut() => return Err(error),
+    };
     let client = Arc::new(HttpClientConnection {
         inner: inner.clone(),
         peer,
         is_tls,
         requests: AtomicU64::new(0),
         load_max,
-        _share: share,
+        share,
+        _permit: permit,
     });
     let stream = TokioIo::new(stream);
     let serving: BoxFuture<'_, hyper::Result<()>> = if is_http2 {
@@ -115,22 +146,26 @@ pub(crate) async fn serve(
                 .with_upgrades(),
         )
     };
-    serving.await.map_err(io::Error::other)
+    tokio::select! {
+        biased;
+        error = progress.wait_until_cut() => Err(error),
+        served = serving => served.map_err(io::Error::other),
+    }
 }
 
 /// Returns the decrypted connection, and `true` if it uses HTTP/2.
 async fn open(
     inner: &TrafficState,
-    stream: TcpStream,
+    socket: ClientSocket,
     client: IpAddr,
     is_tls: bool,
 ) -> io::Result<(Box<dyn TlsIo>, bool)> {
     if !is_tls {
         let mut start = [0; 4];
-        stream.peek(&mut start).await?;
-        return Ok((Box::new(stream), start == *b"PRI "));
+        socket.stream.peek(&mut start).await?;
+        return Ok((Box::new(socket), start == *b"PRI "));
     }
-    let handshake = DomainHandshake::begin(stream).await?;
+    let handshake = DomainHandshake::begin(socket).await?;
     let domain = handshake.domain();
     if handshake.is_challenge() {
         let challenge = find_challenge(inner, client, &domain, None).await;
@@ -216,11 +251,7 @@ impl Service<Request<Incoming>> for ClientService {
         let is_http2 = self.is_http2;
         client.requests.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
-            let permit = client.inner.http.requests.take(client.peer.ip(), client.load_max, REQUESTS_MAX);
-            let mut response = match permit {
-                Some(_) => request::respond(&client, request).await,
-                None => request::page(StatusCode::SERVICE_UNAVAILABLE, "too many requests are in progress"),
-            };
+            let mut response = request::respond(&client, request).await;
             // The client sends its next request to the process that has taken over.
             if !is_http2
                 && client.inner.retired_at.get().is_some()
@@ -228,7 +259,7 @@ impl Service<Request<Incoming>> for ClientService {
             {
                 response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
             }
-            Ok(response.map(|content| body::holding(content, (client, permit))))
+            Ok(response)
         })
     }
 }

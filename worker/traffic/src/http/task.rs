@@ -25,6 +25,7 @@ use super::body::{self, HttpBody, LimitedUpload};
 use super::head::{self, RequestOrigin};
 use super::pool::BorrowedConnection;
 use crate::TrafficState;
+use crate::progress::Progress;
 use crate::table::{MeshRoute, Reachability};
 
 /// Maximum number of attempts for a request that can be repeated.
@@ -38,12 +39,13 @@ pub struct TaskRequest<'a> {
     pub route: &'a HttpRoute,
     pub head: Parts,
     pub origin: RequestOrigin,
+    pub progress: &'a Arc<Progress>,
 }
 
 /// Returns the response and the version of the service that has sent it, or the status for the client.
 pub(super) async fn send(
     inner: &Arc<TrafficState>,
-    TaskRequest { route, head, origin }: TaskRequest<'_>,
+    TaskRequest { route, head, origin, progress }: TaskRequest<'_>,
     content: Incoming,
 ) -> Result<(Response<HttpBody>, u64), StatusCode> {
     let service = route.service;
@@ -75,7 +77,8 @@ pub(super) async fn send(
         let mut connection = match idle {
             Some(connection) => connection,
             None => {
-                let share = inner.admit(way, client).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+                let share =
+                    inner.admit(way, client, Progress::new()).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
                 let accepted = inner.connect_first(way, client, Instant::now(), &share, first).await;
                 let accepted = accepted.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
                 BorrowedConnection::open(inner, accepted, share, route)
@@ -85,7 +88,13 @@ pub(super) async fn send(
         };
         let (failure, uploaded) = oneshot::channel();
         let upload = content.take().map(|content| {
-            LimitedUpload::new(content, route.body_bytes_max.unwrap_or(u64::MAX), route.is_h2c, failure)
+            LimitedUpload::new(
+                content,
+                progress.clone(),
+                route.body_bytes_max.unwrap_or(u64::MAX),
+                route.is_h2c,
+                failure,
+            )
         });
         let request = Request::from_parts(
             head.clone(),

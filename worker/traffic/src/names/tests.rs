@@ -575,3 +575,25 @@ fn operators_cannot_take_the_names_that_a_privileged_service_uses() {
     ];
     assert_eq!(aliases.map(|name| zone.answer(&client, name, QueryKind::A, 0)), expected);
 }
+
+#[test]
+fn only_replica_resolves_its_service_to_its_own_address() {
+    let member = |task, slot| endpoint(task, 1, TaskSlot::Number(slot), &[(BACK, &format!("10.0.2.{task}"))]);
+    let leaving = RoutedEndpoint { state: EndpointState::Leaving, ..member(12, 2) };
+    #[rustfmt::skip]
+    let cases = [ // endpoints, container of the client, address of the service
+        (vec![member(11, 1)],                Some(11), "10.0.2.11"),
+        (vec![member(11, 1), member(12, 1)], Some(12), "10.0.2.12"),
+        (vec![member(11, 1), leaving],       Some(11), "10.0.2.11"),
+        (vec![member(11, 1), member(12, 2)], Some(11), "10.0.2.2"),
+        (vec![member(11, 1)],                Some(99), "10.0.2.2"),
+        (vec![member(11, 1)],                None,     "10.0.2.2"),
+    ];
+    for (endpoints, container, expected) in cases {
+        let zone = zone(vec![service(1, "kafka", vec![on(BACK, "10.0.2.2", &[])])], endpoints);
+        let client =
+            DnsClient { service: Some(ServiceId(1)), container: container.map(TaskId), ..asker(&[BACK]) };
+        let expected = NameAnswer::Found(vec![RecordData::Address(address(expected))]);
+        assert_eq!(zone.answer(&client, "kafka", QueryKind::A, 0), expected, "{container:?}");
+    }
+}

@@ -14,10 +14,22 @@ use std::net::Ipv4Addr;
 
 use model::object::cidr::Cidr;
 use traffic::caller::ALIASES;
+use traffic::orders::ConnectVerdict;
 
 use crate::machine::nft;
+use crate::machine::packet_queue::HOLD_MARK;
 use crate::runtime::dns_config::NODE_DNS_PORT;
 
+/// The mesh never listens on this port, so the kernel rejects the connections that are redirected to it.
+pub const CLOSED_PORT: u16 = 9;
+
+/// Priority of the rules that select packets for `connect_check`. They run after connection tracking (priority -200), and
+/// before the rule of iptables that holds the packets (priority -150).
+const SELECT_PRIORITY: i32 = -160;
+/// How long the rules hold packets after the last heartbeat of the daemon.
+const HEARTBEAT_SECONDS: u32 = 5;
+/// How long further connections of a container to a port need no check after a successful one.
+const KNOWN_OPEN_SECONDS: u32 = 1;
 /// Priority of the rules that redirect connections. They must run before the NAT rules of Docker and other programs
 /// (priority -100), which do not know the addresses of cluster networks.
 const REDIRECT_PRIORITY: i32 = -110;
@@ -48,6 +60,8 @@ pub struct ContainerRules {
     /// User IDs of the daemon and the traffic process. Only they may send with a task's alias as the source. Never empty.
     pub mesh_users: BTreeSet<u32>,
     pub pings: Vec<PingGroup>,
+    /// See `nft::late_responses`.
+    pub late_responses: Option<&'static str>,
 }
 
 /// The rules for the process tasks of this node.
@@ -95,7 +109,17 @@ pub struct ControlGroup {
 
 /// Returns a script that replaces `table` with the rules for containers.
 pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
-    let ContainerRules { interface, node, subnet, networks, port, outside, mesh_users, pings } = wanted;
+    let ContainerRules {
+        interface,
+        node,
+        subnet,
+        networks,
+        port,
+        outside,
+        mesh_users,
+        pings,
+        late_responses,
+    } = wanted;
     let mut script = Script::replace(table, networks);
     for (index, PingGroup { callers, targets }) in pings.iter().enumerate() {
         // The engine resolves the names of containers on this node to their bridge addresses.
@@ -104,7 +128,36 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
     let pings = pings.iter().map(|group| format!("{PING} ip saddr {{ {} }}", list(&group.callers)));
     let neighbours = subnet.map(|subnet| (format!("ip daddr {subnet}"), format!("ip daddr != {node}")));
 
+    let connection = "ip saddr . ip daddr . tcp dport";
+    script.line(&format!(
+        " set open {{ type ipv4_addr . ipv4_addr . inet_service; flags dynamic,timeout; timeout {KNOWN_OPEN_SECONDS}s; }}"
+    ));
+    // The daemon applies this script, so it counts as the first heartbeat.
+    script.line(&format!(
+        " set heartbeat {{ type nf_proto; flags dynamic,timeout; timeout {HEARTBEAT_SECONDS}s; elements = {{ ipv4 }}; }}"
+    ));
+    late_responses.inspect(|definition| script.line(&format!(" {definition}")));
+    script.line(" chain redirected {");
+    script.rule(format!(
+        "tcp flags & (syn | ack) == syn meta nfproto @heartbeat {connection} != @open meta mark set {HOLD_MARK:#x}"
+    ));
+    late_responses.inspect(|_| script.rule("meta l4proto udp ct timeout set \"late_responses\""));
+    script.end();
+    script.chain("select", "filter", "prerouting", SELECT_PRIORITY);
+    script.rule("ct state != new accept");
+    script.rule(format!("iifname \"{interface}\" ip daddr @networks goto redirected"));
+    if let Some((subnet, others)) = &neighbours {
+        script.rule(format!("iifname \"{interface}\" {subnet} {others} goto redirected"));
+    }
+    script.end();
+
+    let has_verdict = |verdict| format!("iifname \"{interface}\" meta mark {:#x}", verdict_mark(verdict));
     script.chain("to_mesh", "nat", "prerouting", REDIRECT_PRIORITY);
+    script.rule(format!("{} update @open {{ {connection} }}", has_verdict(ConnectVerdict::Open)));
+    script.rule(format!(
+        "{} meta l4proto tcp redirect to :{CLOSED_PORT}",
+        has_verdict(ConnectVerdict::Refused)
+    ));
     script.rule(format!("iifname \"{interface}\" ip daddr @networks {CARRIED} redirect to :{port}"));
     if let Some((subnet, others)) = &neighbours {
         script.rule(format!("iifname \"{interface}\" {subnet} {others} {CARRIED} redirect to :{port}"));
@@ -121,6 +174,7 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
     script.chain("to_node", "filter", "input", BLOCK_PRIORITY);
     script.rule(format!("iifname != \"{interface}\" accept"));
     script.rule("ct direction reply accept");
+    script.rule(format!("{} reject with icmpx type host-unreachable", has_verdict(ConnectVerdict::NoHost)));
     for (index, ping) in pings.enumerate() {
         script.rule(format!("{ping} ct original ip daddr @ping{index} accept"));
     }
@@ -154,6 +208,9 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
     script.chain("as_task", "filter", "output", BLOCK_PRIORITY);
     let users = list(mesh_users);
     script.rule(format!("oifname \"{interface}\" ip saddr {ALIASES} meta skuid != {{ {users} }} reject"));
+    script.rule(format!(
+        "ip daddr {node} udp dport {CLOSED_PORT} meta skuid 0 update @heartbeat {{ meta nfproto }} drop"
+    ));
     script.end();
 
     // Without its userland proxy, the engine replaces all local source addresses. The first translation wins.
@@ -161,6 +218,11 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
     script.rule(format!("oifname \"{interface}\" ip saddr {ALIASES} snat ip to ip saddr"));
     script.end();
     script.finish()
+}
+
+/// Returns the mark with which a held packet continues.
+pub fn verdict_mark(verdict: ConnectVerdict) -> u32 {
+    HOLD_MARK + 1 + verdict as u32
 }
 
 /// Returns a script that replaces `table` with the rules for process tasks.

@@ -11,10 +11,8 @@
 //! The rules exist as long as the network, not as long as the daemon, because the containers keep running without a
 //! daemon.
 
-use tokio::process::Command;
-
-use crate::machine::nft;
-use crate::machine::program;
+use crate::machine::iptables::IptablesRule;
+use crate::machine::{nft, packet_queue};
 
 /// Creates or replaces the nftables tables `table` with the rules for the containers at the bridge `interface`. The error
 /// message is intended for users.
@@ -26,22 +24,19 @@ pub async fn apply(table: &str, interface: &str) -> anyhow::Result<()> {
 /// Lets the connections that the mesh redirects pass a firewall such as ufw. This needs a rule in the firewall's own chain,
 /// because no other table can prevent a drop. firewalld needs no rule: the engine adds its bridges to a trusted zone.
 pub async fn open_firewall(interface: &str) -> anyhow::Result<()> {
-    match iptables("--check", interface).await {
-        Ok(()) => Ok(()),
-        Err(_) => iptables("--insert", interface).await,
+    firewall_rule(interface).ensure().await
+}
+
+/// Removes the rules of iptables, including the one with which the mesh checks connections.
+pub async fn close_firewall(interface: &str) {
+    for rule in [firewall_rule(interface), packet_queue::rule(interface)] {
+        let _ = rule.delete().await; // a rule has no effect without its interface
     }
 }
 
-pub async fn close_firewall(interface: &str) {
-    let _ = iptables("--delete", interface).await; // the rule has no effect without its interface
-}
-
-async fn iptables(action: &str, interface: &str) -> anyhow::Result<()> {
-    let rule = ["--in-interface", interface, "--match", "conntrack", "--ctstate", "DNAT", "--jump", "ACCEPT"];
-    let mut command = Command::new("iptables");
-    program::run(command.args(["--wait", action, "INPUT"]).args(rule).kill_on_drop(true), "iptables", "")
-        .await
-        .map(drop)
+fn firewall_rule(interface: &str) -> IptablesRule {
+    let words = format!("--in-interface {interface} --match conntrack --ctstate DNAT --jump ACCEPT");
+    IptablesRule { table: "filter", chain: "INPUT", words }
 }
 
 /// Removes the tables `table`, including the one in which the mesh redirects connections of the containers.

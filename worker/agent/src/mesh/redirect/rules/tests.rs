@@ -12,6 +12,7 @@ fn containers(outside: Option<&[[u8; 4]]>) -> ContainerRules {
         outside: outside.map(|addresses| addresses.iter().map(|address| Ipv4Addr::from(*address)).collect()),
         pings: vec![ping_group([172, 18, 0, 2])],
         mesh_users: [0].into(),
+        late_responses: None,
     }
 }
 
@@ -46,7 +47,19 @@ table inet t {
   icmp type echo-request reject
  }
  set ping0 { type ipv4_addr; elements = { 10.0.1.5, 172.18.0.2 }; }
+ set open { type ipv4_addr . ipv4_addr . inet_service; flags dynamic,timeout; timeout 1s; }
+ set heartbeat { type nf_proto; flags dynamic,timeout; timeout 5s; elements = { ipv4 }; }
+ chain redirected {
+  tcp flags & (syn | ack) == syn meta nfproto @heartbeat ip saddr . ip daddr . tcp dport != @open meta mark set 0x53000001
+ }
+ chain select { type filter hook prerouting priority -160; policy accept;
+  ct state != new accept
+  iifname "swarm0" ip daddr @networks goto redirected
+  iifname "swarm0" ip daddr 172.18.0.0/16 ip daddr != 172.18.0.1 goto redirected
+ }
  chain to_mesh { type nat hook prerouting priority -110; policy accept;
+  iifname "swarm0" meta mark 0x53000002 update @open { ip saddr . ip daddr . tcp dport }
+  iifname "swarm0" meta mark 0x53000003 meta l4proto tcp redirect to :9
   iifname "swarm0" ip daddr @networks meta l4proto { tcp, udp } redirect to :30000
   iifname "swarm0" ip daddr 172.18.0.0/16 ip daddr != 172.18.0.1 meta l4proto { tcp, udp } redirect to :30000
   iifname "swarm0" ip daddr 172.18.0.1 meta l4proto { tcp, udp } th dport 53 redirect to :1053
@@ -55,6 +68,7 @@ table inet t {
  chain to_node { type filter hook input priority -10; policy accept;
   iifname != "swarm0" accept
   ct direction reply accept
+  iifname "swarm0" meta mark 0x53000004 reject with icmpx type host-unreachable
   icmp type echo-request ip saddr { 172.18.0.2 } ct original ip daddr @ping0 accept
   ip daddr 172.18.0.1 meta l4proto { tcp, udp } th dport 1053 goto only_mesh
   ct original ip daddr @networks goto only_mesh
@@ -68,6 +82,7 @@ table inet t {
  }
  chain as_task { type filter hook output priority -10; policy accept;
   oifname "swarm0" ip saddr 241.0.0.0/8 meta skuid != { 0 } reject
+  ip daddr 172.18.0.1 udp dport 9 meta skuid 0 update @heartbeat { meta nfproto } drop
  }
  chain from_mesh { type nat hook postrouting priority 90; policy accept;
   oifname "swarm0" ip saddr 241.0.0.0/8 snat ip to ip saddr

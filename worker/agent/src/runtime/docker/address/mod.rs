@@ -30,6 +30,7 @@ use self::process::{ContainerProcess, Suspension, starting_processes};
 use self::scripts::BridgeLink;
 use super::engine::{EngineCallKind, EngineClient};
 use super::names;
+use crate::machine::nft;
 use crate::runtime::{ClusterAddress, RunError};
 
 mod process;
@@ -112,7 +113,8 @@ impl ContainerAddresses {
             }
             let Some(first) = self.addresses.first() else { return Ok(()) };
             // The rules come first, because the node ignores packets from cluster addresses.
-            process.run(&["nft", "-f", "-"], &scripts::rules(&link, &self.addresses)).await?;
+            let rules = scripts::rules(&link, &self.addresses, nft::late_responses().await);
+            process.run(&["nft", "-f", "-"], &rules).await?;
             process.run(&["ip", "-batch", "-"], &scripts::commands(&link, &self.addresses)).await?;
             // Retry until the address in the hosts file is replaced, because the engine may still be writing that file.
             let replace = async {

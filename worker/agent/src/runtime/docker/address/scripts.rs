@@ -70,11 +70,12 @@ pub fn commands(link: &BridgeLink, addresses: &[ClusterAddress]) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Returns the rules that translate between the cluster addresses and the addresses that the node uses.
-pub fn rules(link: &BridgeLink, addresses: &[ClusterAddress]) -> String {
+/// Returns the rules that translate between the cluster addresses and the addresses that the node uses. `late_responses` is
+/// the result of `nft::late_responses`.
+pub fn rules(link: &BridgeLink, addresses: &[ClusterAddress], late_responses: Option<&str>) -> String {
     let BridgeLink { address: bridge, interface, .. } = link;
     // Translates the destination to `address` if a socket listens there. `socket` only searches for the destination of
-    // the packet, so the rule sets it first. The last rule of the chain restores the destination.
+    // the packet, so the rule sets it first. A later rule restores the destination.
     let try_address = |address: Ipv4Addr| {
         format!(
             "ip daddr set {address} fib daddr type local socket transparent {{ 0, 1 }} dnat to {address}\n"
@@ -82,22 +83,35 @@ pub fn rules(link: &BridgeLink, addresses: &[ClusterAddress]) -> String {
     };
     let mut listeners = String::new();
     let mut callers = String::new();
+    // The kernel keeps the translation of the first datagram of a flow, even if nothing listens yet. Such a flow gets the address
+    // from which a later server responds.
+    let mut future_listeners = String::new();
     for (subnet, base, address) in subnets(addresses) {
         let aliases = format!("{}/{}", caller::alias(base), subnet.length().max(8));
         let first_byte = base.octets()[0];
         listeners += &format!("ip saddr {aliases} {}", try_address(address));
+        future_listeners += &format!("ip saddr {aliases} meta l4proto udp dnat to {address}\n");
         callers += &format!("ip saddr {aliases} snat to ip saddr & 0.255.255.255 | {first_byte}.0.0.0\n");
     }
     listeners.extend(addresses.iter().map(|own| try_address(own.address)));
+    future_listeners
+        .extend(addresses.first().map(|own| format!("meta l4proto udp dnat to {}\n", own.address)));
+    let timeouts = late_responses.map_or_else(String::new, |definition| {
+        let rule = r#"ct state new meta l4proto udp udp dport != 53 ct timeout set "late_responses""#;
+        let chain =
+            |hook| format!("chain {hook}_udp {{ type filter hook {hook} priority -150;\n{rule}\n}}\n");
+        format!("{definition}\n{}{}", chain("prerouting"), chain("output"))
+    });
     let own = addresses.iter().map(|own| own.address.to_string()).collect::<Vec<_>>().join(", ");
     let delete = nft::delete_table("ip", "swarm");
     format!(
         r#"{delete}table ip swarm {{
-chain to_listener {{ type nat hook prerouting priority -90;
+{timeouts}chain to_listener {{ type nat hook prerouting priority -90;
 ip daddr != {bridge} accept
 meta l4proto != {{ tcp, udp }} accept
 {listeners}ip daddr set {bridge}
-}}
+socket transparent {{ 0, 1 }} accept
+{future_listeners}}}
 chain from_caller {{ type nat hook input priority 90;
 {callers}}}
 chain to_node {{ type nat hook postrouting priority 90;
