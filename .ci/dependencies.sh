@@ -12,6 +12,7 @@
 # etcd       database cluster that tests deploy from a Compose file
 # age, zstd  read backups of volumes without Swarm
 # jq         the examples of entry programs use it
+# python3    the probes that compare a cluster network with a bridge
 # strace     counts the system calls of the traffic process
 # pebble     ACME server for tests of certificates
 # chromium   web browser for tests of the dashboard
@@ -54,6 +55,7 @@ need nginx nginx-light
 need etcd etcd-server
 need curl curl
 need jq jq
+[ -x /usr/bin/python3 ] || missing+=(python3)
 need strace strace
 need wrk wrk
 need age age

@@ -5,6 +5,7 @@
 //! - `check`: the guarantees.
 //! - `machines`: the interface of `simulated` and `real`.
 //! - `table`: applies each ordinary event to each kind of service, instead of random ones.
+//! - `compose`, `network`: comparisons with Docker Compose and with a bridge network.
 
 mod application;
 mod campaign;
@@ -13,6 +14,7 @@ mod client;
 mod compose;
 mod generate;
 mod machines;
+mod network;
 mod program;
 mod real;
 mod reduce;
@@ -61,6 +63,8 @@ enum SearchMode {
     Table(table::TableOptions),
     /// Compare the files that containers see with Docker Compose and with Swarm (needs root)
     Compose(compose::ComposeOptions),
+    /// Compare what programs notice on a bridge network and on a cluster network (needs root)
+    Network(network::NetworkOptions),
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -72,6 +76,7 @@ fn main() -> anyhow::Result<ExitCode> {
     match &options.mode {
         Some(SearchMode::Table(table)) => return table::run(table, &options.out),
         Some(SearchMode::Compose(compose)) => return compose::run(compose, &options.out),
+        Some(SearchMode::Network(network)) => return network::run(network, &options.out),
         None => {}
     }
     if !options.play {
