@@ -128,7 +128,13 @@ impl DeployedKinds {
                 problem["Severity"] == "error"
                     && matches!(text(&problem["Object"]["Kind"]), "node" | "cluster")
             });
-            if names_cause || self.problem_of(kind).is_some() {
+            // This is only a warning, because a node cannot tell whether the service or its client has the wrong port.
+            let names_port = items(&problems).any(|problem| {
+                problem["Kind"] == "wrong-port"
+                    && problem["Quiet"] != true
+                    && problem["Object"]["Name"] == *format!("{STACK}_{}", kind.name)
+            });
+            if names_cause || names_port || self.problem_of(kind).is_some() {
                 self.reported_outages.insert((kind.name, since));
             } else if now.since(since) > REPORT_TIME {
                 self.failed
