@@ -21,6 +21,8 @@ pub struct ConnectionActivity<'a> {
     pub progress: &'a Progress,
     /// `false` between tasks. As on a bridge, only the programs decide how long such a connection lasts.
     pub has_time_limits: bool,
+    /// `true` for a route, which closes the connection to a stopping task after the response.
+    pub ends_with_response: bool,
     /// Statistics to which the bytes of the connection are added.
     tally: Option<&'a CountedConnection>,
     /// `true` if the last bytes came from the task, or if no bytes have been sent yet. Otherwise, a request may be in
@@ -38,6 +40,7 @@ impl<'a> ConnectionActivity<'a> {
         Self {
             progress,
             has_time_limits: !matches!(access, MeshAccess::Network { .. }),
+            ends_with_response: access == MeshAccess::Route,
             tally,
             is_task_last_sender: AtomicBool::new(true),
             is_fresh: AtomicBool::new(true),

@@ -222,7 +222,9 @@ impl TrafficState {
         // This node selects the port, because the node of the task may not have the new version of the service yet.
         let earlier = self.table.borrow().earlier_port(service, endpoint.task, target);
         let target = earlier
-            .filter(|_| (through, protocol) == (MeshAccess::Published, PortProtocol::Tcp))
+            .filter(|_| {
+                matches!(through, MeshAccess::Published | MeshAccess::Route) && protocol == PortProtocol::Tcp
+            })
             .unwrap_or(target);
         let request = MeshRequest { service, task: endpoint.task, target, protocol, client, access: through };
         if endpoint.node == self.node {

@@ -67,7 +67,7 @@ where
 async fn hold_pass(flow: &ConnectionActivity<'_>, mut pass: Option<GatePass>) -> Infallible {
     if let Some(held) = &pass {
         let drain = held.closed().await;
-        if !drain.has_substitute {
+        if !drain.has_substitute && !flow.ends_with_response {
             flow.wait_until_quiet(drain.ends).await;
             drop(pass.take());
         }
@@ -166,16 +166,12 @@ mod tests {
         (ConnectionSide { recv, send }, far)
     }
 
-    async fn forward_published(
-        near: &mut SimulatedSide,
-        far: &mut SimulatedSide,
-        pass: Option<GatePass>,
-    ) -> io::Result<()> {
+    async fn forward_published(near: &mut SimulatedSide, far: &mut SimulatedSide) -> io::Result<()> {
         forward_connection(
             near,
             far,
             &ConnectionActivity::new(MeshAccess::Published, &Progress::new(), None),
-            pass,
+            None,
         )
         .await
     }
@@ -208,7 +204,7 @@ mod tests {
             task.shutdown().await.unwrap();
             assert_eq!(client.read(&mut [0; 1]).await.unwrap(), 0);
         };
-        let (carried, ()) = tokio::join!(forward_published(&mut near, &mut far, None), script);
+        let (carried, ()) = tokio::join!(forward_published(&mut near, &mut far), script);
         carried.unwrap();
     }
 
@@ -223,7 +219,7 @@ mod tests {
             }
         };
         let carrying = async {
-            let carried = forward_published(&mut near, &mut far, None).await;
+            let carried = forward_published(&mut near, &mut far).await;
             drop((near, far));
             carried
         };
@@ -240,7 +236,7 @@ mod tests {
                 client.shutdown().await.unwrap();
             }
             let started = Instant::now();
-            let error = forward_published(&mut near, &mut far, None).await.unwrap_err();
+            let error = forward_published(&mut near, &mut far).await.unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::TimedOut);
             assert!(started.elapsed() >= expected && started.elapsed() <= expected + HALF_CLOSED_IDLE_MAX);
             drop(task);
@@ -276,8 +272,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn response_with_pauses_is_not_cut_and_delays_the_stop_if_another_task_serves() {
-        for (has_substitute, signal_seconds) in [(true, 6), (false, 1)] {
+    async fn response_with_pauses_is_not_cut_and_delays_the_stop_on_a_route_or_if_another_task_serves() {
+        use MeshAccess::{Published, Route};
+        for (access, has_substitute, signal_seconds) in
+            [(Published, true, 6), (Published, false, 1), (Route, false, 6)]
+        {
             let gates = TaskGates::default();
             let pass = gates.enter(TaskId(1));
             let ((mut near, mut client), (mut far, mut task)) = (side(), side());
@@ -296,8 +295,10 @@ mod tests {
                 gates.drain(TaskId(1), Duration::from_secs(10), has_substitute).await;
                 began.elapsed().as_secs()
             };
+            let progress = Progress::new();
+            let flow = ConnectionActivity::new(access, &progress, None);
             let (carried, (), signal) =
-                tokio::join!(forward_published(&mut near, &mut far, pass), script, signal);
+                tokio::join!(forward_connection(&mut near, &mut far, &flow, pass), script, signal);
             carried.unwrap();
             assert_eq!(signal, signal_seconds);
         }

@@ -244,7 +244,7 @@ fn dial_target(inner: &TrafficState, from: MeshSender, request: &MeshRequest) ->
         is_ready: task.is_ready,
         is_stopping: task.is_stopping,
         is_allowed: match request.access {
-            MeshAccess::Published => {
+            MeshAccess::Published | MeshAccess::Route => {
                 let is_earlier = || {
                     table
                         .moved_ports(request.service, request.task)
@@ -270,7 +270,7 @@ fn refusal(request: &MeshRequest, seen: Option<&DialTarget>) -> Option<String> {
         None => Some(not_here()),
         Some(seen) if seen.service != request.service => Some("the task belongs to another service".into()),
         Some(seen) if !seen.is_allowed => Some(match request.access {
-            MeshAccess::Published => {
+            MeshAccess::Published | MeshAccess::Route => {
                 format!("the service does not publish port {}/{}", request.target, request.protocol)
             }
             MeshAccess::Network { .. } => "the task and the caller share no known network".into(),

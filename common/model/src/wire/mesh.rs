@@ -206,6 +206,9 @@ pub enum MeshAccess {
     /// An API client uses `swarm port-forward`. The sender is a manager, which has checked the role of the client. Every
     /// port of the task can be used.
     Manager,
+    /// Like `Published`, for the requests of an HTTP route. The sender closes the connection to a stopping task as soon as
+    /// the response is complete.
+    Route,
 }
 
 /// Response to a `MeshRequest`, sent before any data of the connection. After `Open`, both nodes send the data of the

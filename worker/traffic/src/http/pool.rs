@@ -103,7 +103,7 @@ impl BorrowedConnection {
         let near = tokio::io::join(recv.chain(EndOfPipe(has_failed.clone())), send);
         inner.tasks.spawn_until_stopped(async move {
             let mut far = side(far);
-            let flow = ConnectionActivity::new(MeshAccess::Published, &share.progress, Some(&tally));
+            let flow = ConnectionActivity::new(MeshAccess::Route, &share.progress, Some(&tally));
             let result = listen::forward_to_end(&mut far, end, &flow, &share).await;
             has_failed.store(result.is_err(), Ordering::Release);
         });

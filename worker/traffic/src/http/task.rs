@@ -51,13 +51,8 @@ pub(super) async fn send(
     let service = route.service;
     let target = route.port;
     let client = SocketAddr::new(origin.address, 0);
-    let way = MeshRoute {
-        service,
-        task: None,
-        through: MeshAccess::Published,
-        target,
-        protocol: PortProtocol::Tcp,
-    };
+    let way =
+        MeshRoute { service, task: None, through: MeshAccess::Route, target, protocol: PortProtocol::Tcp };
     let mut content = Some(content).filter(|content| !content.is_end_stream());
     let is_repeatable =
         content.is_none() && matches!(head.method, Method::GET | Method::HEAD | Method::OPTIONS);
