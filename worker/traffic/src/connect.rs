@@ -170,12 +170,22 @@ impl TrafficState {
             if let Some(wake_time) = self.wake(way.service).await {
                 deadline = started + wake_time;
             }
+            // The wait for a new task only begins when the old task has stopped.
+            if self.stop_time_max(way).is_some_and(|limit| started.elapsed() < limit) {
+                deadline = deadline.max(Instant::now() + MESH_ENDPOINT_WAIT);
+            }
             let next_round = (Instant::now() + backoff.next_pause()).min(deadline);
             let _ = timeout_at(next_round, table.changed()).await;
             if Instant::now() >= deadline {
                 return None;
             }
         }
+    }
+
+    fn stop_time_max(&self, way: MeshRoute) -> Option<Duration> {
+        let table = self.table.borrow().clone();
+        let known = table.service(way.service).filter(|_| way.task.is_none())?;
+        known.stop_time_max(|node| self.reachability(node) != Reachability::Doubtful)
     }
 
     fn record_connection(&self, way: MeshRoute, task: TaskId, has_failed: bool) {

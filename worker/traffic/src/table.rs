@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use model::limits::STOP_GRACE_DEFAULT;
 use model::object::ports::{PortConfig, PortProtocol};
 use model::object::{NodeId, ServiceId, TaskId};
 use model::policy::connections::{Affinity, Balance, ConnectionPolicy};
@@ -36,6 +38,15 @@ impl KnownService {
     pub fn endpoint(&self, task: TaskId) -> Option<&RoutedEndpoint> {
         let place = self.endpoints.binary_search_by_key(&task, |endpoint| endpoint.task).ok()?;
         self.endpoints.get(place)
+    }
+
+    /// Returns how long a stopping task can delay its successor: one grace period for its connections, and one for its exit.
+    /// Returns `None` if a task serves, or if no task is stopping on a node that `responds`.
+    pub fn stop_time_max(&self, responds: impl Fn(NodeId) -> bool) -> Option<Duration> {
+        let is_stopping = |one: &RoutedEndpoint| one.state == EndpointState::Leaving && responds(one.node);
+        let grace = self.service.policy.stop_grace.unwrap_or(STOP_GRACE_DEFAULT);
+        (!self.endpoints.iter().any(RoutedEndpoint::is_serving) && self.endpoints.iter().any(is_stopping))
+            .then(|| grace.saturating_mul(2))
     }
 }
 

@@ -72,6 +72,9 @@ pub struct MeshPolicy {
     pub is_updating: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub moved_ports: Vec<MovedPort>,
+    /// The grace period of the tasks, if the service sets it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stop_grace: Option<Duration>,
 }
 
 /// A route or a published port that leads to another port of the tasks than in an earlier version of the service.

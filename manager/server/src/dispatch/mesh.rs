@@ -258,11 +258,13 @@ fn mesh_policy(service: &Service) -> MeshPolicy {
     };
     let split = service.rollout.as_ref().and_then(|status| status.active_split());
     let is_updating = service.update.as_ref().is_some_and(|update| update.state.is_unfinished());
+    let container = &service.spec().task.container;
     MeshPolicy {
         split,
         trust,
         is_updating,
         moved_ports: domains::moved_ports(service),
+        stop_grace: container.stop_grace_period,
         ..service.spec().policy().into()
     }
 }

@@ -319,3 +319,20 @@ fn excluded_task_is_tried_last_even_if_it_is_local() {
     assert_eq!(pick(BTreeSet::new()), TaskId(2));
     assert_eq!(pick([TaskId(2)].into()), TaskId(1));
 }
+
+#[test]
+fn connections_wait_for_the_stop_of_the_last_task() {
+    let mut slow = service(1, 80);
+    slow.policy.stop_grace = Some(Duration::from_secs(40));
+    #[rustfmt::skip]
+    let cases = [ // endpoints, their nodes respond, seconds
+        (vec![endpoint(1, 1, 1, true)],                           true,  Some(80)),
+        (vec![endpoint(1, 1, 1, true)],                           false, None),
+        (vec![endpoint(1, 1, 1, true), endpoint(2, 1, 1, false)], true,  None),
+        (vec![],                                                  true,  None),
+    ];
+    for (endpoints, responds, seconds) in cases {
+        let known = KnownService { service: slow.clone(), endpoints };
+        assert_eq!(known.stop_time_max(|_| responds), seconds.map(Duration::from_secs), "{known:?}");
+    }
+}
