@@ -270,7 +270,11 @@ impl Zone {
             let rank = |one: &VisibleService| (one.has_client, asker.is_in_stack_of(one.service));
             let best = seen.iter().map(rank).max()?;
             seen.retain(|one| rank(one) == best);
-            Some((NameSubject::Hostname(hostname), name, seen))
+            // A proxy such as nginx resolves its upstream only once, and needs an address that survives updates.
+            let names_service =
+                seen.iter().all(|one| one.service.policy.has_fixed_hostname && !one.has_client);
+            let subject = if names_service { NameSubject::Service } else { NameSubject::Hostname(hostname) };
+            Some((subject, name, seen))
         };
         let on_network =
             || name.rsplit_once('.').and_then(|(hostname, network)| find(hostname, Some(network)));

@@ -75,6 +75,9 @@ pub struct MeshPolicy {
     /// The grace period of the tasks, if the service sets it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_grace: Option<Duration>,
+    /// `true` if all tasks have the same hostname. For other services, this hostname is a further name of the service.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_fixed_hostname: bool,
 }
 
 /// A route or a published port that leads to another port of the tasks than in an earlier version of the service.

@@ -265,6 +265,7 @@ fn mesh_policy(service: &Service) -> MeshPolicy {
         is_updating,
         moved_ports: domains::moved_ports(service),
         stop_grace: container.stop_grace_period,
+        has_fixed_hostname: !container.hostname.is_empty() && !container.hostname.contains("{{"),
         ..service.spec().policy().into()
     }
 }
