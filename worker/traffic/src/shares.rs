@@ -19,7 +19,7 @@ use crate::progress::Progress;
 
 /// Percentage of a resource that is divided equally among the services. All services share the rest.
 const OWN_PERCENT: usize = 25;
-/// A client can have this multiple of what its service can still get. Its limit therefore falls as the resource runs out.
+/// The limit of a client is this factor times the units that are still free for its service, so some units always remain.
 const CLIENT_SHARE: usize = 8;
 /// Maximum number of connections to one service for which a node looks for a task at the same time. Further connections
 /// wait.

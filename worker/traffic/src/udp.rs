@@ -46,7 +46,7 @@ const CLIENT_QUEUE_BYTES_MAX: usize = 4 << 20;
 const DATAGRAM_OVERHEAD_BYTES: usize = 100;
 /// Maximum size of a UDP datagram.
 const MESH_DATAGRAM_BYTES_MAX: usize = 65_536;
-/// Size of the pipe to a task on this node. A flow keeps the memory that its pipe has once used.
+/// Size of the pipe to a task on this node. It is small, because the buffer of a pipe never shrinks while its flow exists.
 const LOCAL_PIPE_BYTES: usize = 8 << 10;
 
 /// A socket for sending datagrams to a UDP port of a task on this node.

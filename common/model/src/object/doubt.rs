@@ -21,7 +21,8 @@ pub struct Doubt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Claim {
     TasksWork(ServiceId),
-    /// Only for a service with several tasks. The loss of the last task is a new problem, even if the others were known.
+    /// At least one of several tasks works. As a separate claim, a complete outage is reported even if a user has marked
+    /// the failure of the first task as known.
     AnyTaskWorks(ServiceId),
     ClientsSucceed(ServiceId),
     RoutesAreOpen(ServiceId),

@@ -1,4 +1,4 @@
-//! Adds and removes single rules with the program `iptables`, for what a separate table of nftables cannot do.
+//! Adds and removes single rules with the program `iptables`. All other rules of a node are in its own tables (`nft`).
 
 use tokio::process::Command;
 

@@ -31,7 +31,7 @@ const UNCHECKED_MARK: u32 = 0;
 /// Exceeds the time after which Linux gives up a connection.
 const VERDICT_WAIT: Duration = Duration::from_secs(180);
 
-/// Contains the address of the bridge as soon as the daemon reads its queue.
+/// The address of the bridge whose connections the daemon checks. `None` until the checks have started.
 #[derive(Default)]
 pub(super) struct ConnectCheck(Mutex<Option<IpAddr>>);
 
