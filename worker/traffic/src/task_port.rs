@@ -34,6 +34,9 @@ pub struct TaskAddresses {
 
 /// Maximum time that a task can take to accept a connection from the routing mesh.
 const MESH_DIAL_TIME_MAX: Duration = Duration::from_secs(1);
+/// Idle time before the first keepalive probe to a container, and the time between unanswered probes.
+const KEEPALIVE_IDLE_SECONDS: u32 = 10;
+const KEEPALIVE_INTERVAL_SECONDS: u32 = 2;
 
 /// A port of a task at one of its addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -152,7 +155,9 @@ async fn connect_to(
     let failed = |source| TaskPortError::Connect { port: port.address.port(), source };
     let socket =
         if port.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(failed)?;
-    socket.set_keepalive(true).map_err(failed)?;
+    if port.host_process.is_none() {
+        detect_removed_container(&socket).map_err(failed)?;
+    }
     if let Some(source) = source.filter(|_| port.address.is_ipv4()) {
         // Makes the kernel select the source port in `connect` instead of `bind`, so that one port can
         // serve several destinations.
@@ -169,4 +174,12 @@ async fn connect_to(
         return Err(TaskPortError::NotListening { port: port.address.port() });
     }
     Ok(stream)
+}
+
+/// If a container exits with unsent data, its network is removed before it can close its connections. Without keepalive
+/// probes, the client would wait for the remaining data for hours.
+fn detect_removed_container(socket: &TcpSocket) -> io::Result<()> {
+    setsockopt(socket, sockopt::TcpKeepIdle, &KEEPALIVE_IDLE_SECONDS)?;
+    setsockopt(socket, sockopt::TcpKeepInterval, &KEEPALIVE_INTERVAL_SECONDS)?;
+    socket.set_keepalive(true)
 }
