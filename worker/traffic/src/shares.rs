@@ -28,9 +28,10 @@ const DIALS_MAX: usize = 512;
 const IDLE_TIME_MIN: Duration = Duration::from_secs(10);
 /// Like `IDLE_TIME_MIN`, for a UDP flow. Its end only loses late responses.
 const FLOW_IDLE_TIME_MIN: Duration = Duration::from_secs(1);
-/// The pause after a search for an idle connection is this multiple of its duration. A flood of connections can then only
-/// use a small part of the processor for searches.
-const SEARCH_PAUSE_FACTOR: u32 = 10;
+/// Searches for idle connections may use one part of the time in this number. This limits the cost of a flood.
+const SEARCH_TIME_SHARE: u32 = 10;
+/// A burst of connections may use the search time of this period in advance.
+const SEARCH_BURST_PERIOD: Duration = Duration::from_secs(2);
 
 /// `K` identifies a service. Clones share the counts.
 #[derive(Clone, Debug)]
@@ -64,7 +65,8 @@ struct BudgetUse<K> {
     shared: usize,
     services: BTreeMap<K, ServiceUse>,
     last_number: u64,
-    next_search_at: Option<Instant>,
+    /// The end of the period whose search time is used up.
+    searched_until: Instant,
 }
 
 #[derive(Debug)]
@@ -91,7 +93,7 @@ impl<K: Ord + Copy> ResourceBudget<K> {
             shared: 0,
             services: BTreeMap::new(),
             last_number: 0,
-            next_search_at: None,
+            searched_until: Instant::now(),
         })));
         budget.divide(1);
         budget
@@ -151,11 +153,11 @@ impl<K: Ord + Copy> BudgetUse<K> {
     /// Cuts one idle connection. Returns `false` if there is none that this client may replace.
     fn make_room(&mut self, service: K, client: IpAddr) -> bool {
         let now = Instant::now();
-        if self.next_search_at.is_some_and(|at| now < at) {
+        if self.searched_until > now + SEARCH_BURST_PERIOD {
             return false;
         }
         let found = self.find_idle(service, client, now);
-        self.next_search_at = Some(now + now.elapsed() * SEARCH_PAUSE_FACTOR);
+        self.searched_until = self.searched_until.max(now) + now.elapsed() * SEARCH_TIME_SHARE;
         let Some(progress) = found.and_then(|id| self.release(id)) else { return false };
         progress.cut();
         if !self.has_flows() {

@@ -75,3 +75,13 @@ fn all_sockets_of_a_connection_count_until_it_ends() {
     drop(connection);
     assert!(budget.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn burst_of_new_flows_replaces_idle_flows() {
+    let budget = ResourceBudget::new(TrafficLimit::UdpFlows, 100, &DropCounts::default());
+    let _idle = fill(&budget, 1, 1);
+    tokio::time::sleep(FLOW_IDLE_TIME_MIN).await;
+    tokio::time::resume(); // searches take no virtual time
+    let burst = Vec::from_iter((0..5).filter_map(|_| take(&budget, 1, 1)));
+    assert_eq!(burst.len(), 5);
+}
