@@ -24,9 +24,9 @@ impl From<&RoutedEndpoint> for RemoteTask {
 }
 
 impl RemoteTask {
-    fn is_replaced(&self, table: &MeshTable) -> bool {
-        let Some(known) = table.service(self.service) else { return false };
-        let is_successor = |other: &RoutedEndpoint| other.slot == self.slot && other.node != self.node;
+    fn is_replaced(&self, table: &MeshTable, is_silent: impl Fn(NodeId) -> bool) -> bool {
+        let Some(known) = table.service(self.service).filter(|_| is_silent(self.node)) else { return false };
+        let is_successor = |other: &RoutedEndpoint| other.slot == self.slot && !is_silent(other.node);
         known.endpoint(self.task).is_none_or(|endpoint| !endpoint.is_serving())
             && known.endpoints.iter().any(|other| other.is_serving() && is_successor(other))
     }
@@ -43,7 +43,7 @@ impl TrafficState {
             progress
                 .remote
                 .get()
-                .is_some_and(|remote| silent.contains(&remote.node) && remote.is_replaced(&table))
+                .is_some_and(|remote| remote.is_replaced(&table, |node| silent.contains(&node)))
         });
     }
 }
@@ -67,13 +67,19 @@ mod tests {
             (vec![task(1, 1, 1, Serving), task(2, 2, 1, Serving)],  false),
             (vec![task(1, 1, 1, Leaving), task(2, 2, 1, Starting)], false),
             (vec![task(1, 1, 1, Leaving), task(2, 2, 2, Serving)],  false),
+            (vec![task(2, 3, 1, Serving)],                          false),
             (vec![],                                                false),
             (vec![task(1, 1, 1, Leaving), task(2, 2, 1, Serving)],  true),
             (vec![task(2, 2, 1, Serving)],                          true),
         ];
         let remote = RemoteTask::from(&task(1, 1, 1, Serving));
         for (endpoints, expected) in cases {
-            assert_eq!(remote.is_replaced(&table(&[service(1, 80)], &endpoints)), expected, "{endpoints:?}");
+            let is_silent = |node| node != NodeId(2);
+            assert_eq!(
+                remote.is_replaced(&table(&[service(1, 80)], &endpoints), is_silent),
+                expected,
+                "{endpoints:?}"
+            );
         }
     }
 }
