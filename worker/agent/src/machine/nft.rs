@@ -20,7 +20,7 @@ pub async fn apply(script: &str) -> anyhow::Result<()> {
 /// Returns the definition of the timeout `late_responses`. With it, the kernel keeps the translation of a silent UDP flow for
 /// longer than 30 seconds. Returns `None` if the kernel has no such timeouts.
 pub async fn late_responses() -> Option<&'static str> {
-    static DEFINITION: OnceCell<Option<String>> = OnceCell::const_new();
+    static DEFINITION: OnceCell<String> = OnceCell::const_new();
     let check = async || {
         let seconds = MESH_LATE_RESPONSE_WAIT.as_secs();
         let definition = format!(
@@ -29,7 +29,8 @@ pub async fn late_responses() -> Option<&'static str> {
         let script = format!("table ip swarm-check {{\n{definition}\n}}\n");
         let checked =
             program::run(Command::new("nft").args(["--check", "-f", "-"]), "nftables", &script).await;
-        checked.is_ok().then_some(definition)
+        checked.map(|_| definition)
     };
-    DEFINITION.get_or_init(check).await.as_deref()
+    // A failure is not cached, because `nft` may only have timed out.
+    DEFINITION.get_or_try_init(check).await.ok().map(String::as_str)
 }
