@@ -83,7 +83,7 @@ async fn standalone_containers_use_attachable_networks_on_every_node() {
         docker.run_successfully(&[&arguments[..], &[IMAGE, "sh", "-c", &serve(name)]].concat()).await.unwrap()
     };
     run(&manager, "tool", "front", &["--network-alias", "hammer"]).await;
-    run(&worker, "other", "front", &[]).await;
+    run(&worker, "other", "front", &["--hostname", "saw"]).await;
     run(&manager, "alien", "back", &[]).await;
     reaches(&cluster, &manager, "tool", "web", "web").await;
     reaches(&cluster, &manager, "tool", "other", "other").await;
@@ -96,7 +96,11 @@ async fn standalone_containers_use_attachable_networks_on_every_node() {
         "a container should not reach a container on another network of the same node"
     );
     reaches(&cluster, &worker, "other", "hammer", "tool").await;
+    // The engine of the task resolves `tool` to this container, which is on another network.
+    run(&worker, "impostor", "back", &["--hostname", "tool"]).await;
     reaches(&cluster, &worker, &task.container, "tool", "tool").await;
+    reaches(&cluster, &worker, &task.container, "saw", "other").await;
+    worker.run_successfully(&["rm", "--force", "impostor"]).await.unwrap();
     // A standalone container has its cluster address, which only containers on its network can ping.
     let address = manager.run_successfully(&["exec", "tool", "sh", "-c", OWN_ADDRESS]).await.unwrap();
     assert!(address.starts_with("10.0."), "{address}");

@@ -57,6 +57,8 @@ pub fn attach(body: &Value, name: &str, networks: &[String]) -> Result<AttachReq
         }
         let mut aliases = string_list(Some(&json!(name)));
         aliases.extend(within(&["Aliases"]).into_iter().filter(|alias| alias != name));
+        let hostname = string_list(member_at(body, &["Hostname"])).pop();
+        aliases.extend(hostname.filter(|hostname| !aliases.contains(hostname)));
         wanted.push(AttachNetwork { network: network.clone(), aliases });
     }
     let nameservers = string_list(member_at(body, &["HostConfig", "Dns"]));

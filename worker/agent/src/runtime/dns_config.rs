@@ -3,7 +3,7 @@
 //! Pure. A container gets this server as its only DNS server. With several, some C libraries query all of them and
 //! accept the first response, even if it says that the name does not exist. The DNS servers of the service (`--dns`)
 //! are not lost: this server forwards queries for external names to them, as Docker's own DNS server does. Search
-//! domains and options are passed to the container, except `ndots`. The container's queries go through the DNS server
+//! domains and options are passed to the container, except `ndots`. Queries of a container can pass through the DNS server
 //! of the engine, which does not forward names without a dot if `ndots` is set. Without it, the engine uses `ndots:0`:
 //! a name is first tried unchanged and then with the search domains.
 //!

@@ -43,6 +43,10 @@ pub fn labels(setup: &TaskSetup) -> HashMap<String, String> {
     labels
 }
 
+pub fn is_task(labels: &HashMap<String, String>) -> bool {
+    labels.contains_key(TASK_ID)
+}
+
 pub fn may_reach_metadata(labels: &HashMap<String, String>) -> bool {
     !labels.contains_key(METADATA_BLOCKED)
 }

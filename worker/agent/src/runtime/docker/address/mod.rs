@@ -53,6 +53,9 @@ pub struct ContainerAddresses {
     /// Address of the node on the bridge.
     gateway: Ipv4Addr,
     may_reach_metadata: bool,
+    /// `true` for a task that gets its names from the node. A user's container keeps the engine's DNS server, because it
+    /// can join networks of the engine at any time.
+    has_direct_dns: bool,
 }
 
 impl ContainerAddresses {
@@ -60,11 +63,14 @@ impl ContainerAddresses {
     pub fn of(found: &ContainerInspectResponse, gateway: IpAddr) -> Option<Self> {
         let IpAddr::V4(gateway) = gateway else { return None };
         let labels = found.config.as_ref()?.labels.as_ref()?;
+        let nameservers = found.host_config.as_ref().and_then(|host| host.dns.as_deref());
         Some(Self {
             container: found.id.clone()?,
             addresses: names::cluster_addresses(labels),
             gateway,
             may_reach_metadata: names::may_reach_metadata(labels),
+            has_direct_dns: names::is_task(labels)
+                && nameservers.unwrap_or_default() == [gateway.to_string()],
         })
     }
 
@@ -115,7 +121,9 @@ impl ContainerAddresses {
             // The rules come first, because the node ignores packets from cluster addresses.
             let rules = scripts::rules(&link, &self.addresses, nft::late_responses().await);
             process.run(&["nft", "-f", "-"], &rules).await?;
-            process.run(&["ip", "-batch", "-"], &scripts::commands(&link, &self.addresses)).await?;
+            let mut commands = scripts::commands(&link, &self.addresses);
+            commands.extend(self.has_direct_dns.then(|| scripts::direct_dns_command(&link)));
+            process.run(&["ip", "-batch", "-"], &commands).await?;
             // Retry until the address in the hosts file is replaced, because the engine may still be writing that file.
             let replace = async {
                 while !replace_host_address(hosts, link.address, first.address)? {

@@ -12,6 +12,9 @@ use traffic::caller;
 use crate::machine::nft;
 use crate::runtime::ClusterAddress;
 
+/// Address of the engine's DNS server in a container.
+const ENGINE_DNS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
 /// The connection of a container to the node's bridge, as the engine has configured it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct BridgeLink {
@@ -70,10 +73,18 @@ pub fn commands(link: &BridgeLink, addresses: &[ClusterAddress]) -> String {
     lines.join("\n") + "\n"
 }
 
+/// Returns the command that sends DNS queries directly to the node. The engine's DNS server would resolve the hostnames of
+/// all containers on the bridge, also of other stacks and networks.
+///
+/// The command gives the queries the bridge address as their source, and the chain `to_node_dns` redirects such queries.
+pub fn direct_dns_command(link: &BridgeLink) -> String {
+    format!("route replace local {ENGINE_DNS} dev lo table local src {}\n", link.address)
+}
+
 /// Returns the rules that translate between the cluster addresses and the addresses that the node uses. `late_responses` is
 /// the result of `nft::late_responses`.
 pub fn rules(link: &BridgeLink, addresses: &[ClusterAddress], late_responses: Option<&str>) -> String {
-    let BridgeLink { address: bridge, interface, .. } = link;
+    let BridgeLink { address: bridge, interface, gateway, .. } = link;
     // Translates the destination to `address` if a socket listens there. `socket` only searches for the destination of
     // the packet, so the rule sets it first. A later rule restores the destination.
     let try_address = |address: Ipv4Addr| {
@@ -114,6 +125,9 @@ socket transparent {{ 0, 1 }} accept
 {future_listeners}}}
 chain from_caller {{ type nat hook input priority 90;
 {callers}}}
+chain to_node_dns {{ type nat hook output priority -110;
+ip saddr {bridge} ip daddr {ENGINE_DNS} meta l4proto {{ tcp, udp }} th dport 53 dnat to {gateway}
+}}
 chain to_node {{ type nat hook postrouting priority 90;
 oifname "{interface}" ip saddr {{ {own} }} snat to {bridge}
 }}
