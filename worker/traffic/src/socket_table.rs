@@ -183,13 +183,17 @@ fn read_tables(protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
 /// Returns the ports on which the network namespace of a process accepts connections or datagrams. A socket on a loopback
 /// address only counts `with_loopback`.
 pub fn open_ports(process: i64, protocol: PortProtocol, with_loopback: bool) -> BTreeSet<u16> {
+    let sockets = open_addresses(process, protocol).into_iter();
+    sockets.filter(|socket| with_loopback || !socket.ip().is_loopback()).map(|socket| socket.port()).collect()
+}
+
+/// Like `open_ports`, with the address of each socket.
+pub fn open_addresses(process: i64, protocol: PortProtocol) -> Vec<SocketAddr> {
     let read = if protocol == PortProtocol::Tcp { read_listeners } else { read_table };
-    let mut open = BTreeSet::new();
+    let mut open = Vec::new();
     for version in ["", "6"] {
         let table = read(&format!("/proc/{process}/net/{protocol}{version}")).unwrap_or_default();
-        let sockets = with_ports(&table, protocol);
-        let reachable = sockets.filter(|(_, socket)| with_loopback || !socket.address.is_loopback());
-        open.extend(reachable.map(|(port, _)| port));
+        open.extend(with_ports(&table, protocol).map(|(port, socket)| SocketAddr::new(socket.address, port)));
     }
     open
 }

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::SocketAddr;
 
 use model::limits::LOAD_VALID_TIME;
 use model::object::TaskId;
@@ -19,6 +20,8 @@ use crate::machine::procfs::stat_fields;
 
 /// A task without a symptom is only examined in one of this number of load reports, because the kernel lists sockets slowly.
 const ROUNDS_PER_LOOK: u32 = 3;
+/// Number of closed ports that are remembered for a task. Some programs open a new port for each transfer.
+const CLOSED_PORTS_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct SymptomFinder(BTreeMap<TaskId, ExaminedTask>);
@@ -31,7 +34,7 @@ struct ExaminedTask {
     was_visible: bool,
     /// The ports on which the task listened when it was last examined.
     open: BTreeSet<u16>,
-    /// All ports on which the task has listened.
+    /// The ports on which the task has listened.
     opened: BTreeSet<u16>,
     /// The published UDP ports that the task has opened.
     opened_udp: BTreeSet<u16>,
@@ -96,26 +99,39 @@ impl ExaminedTask {
         } else {
             socket_table::open_ports((*pid).into(), PortProtocol::Tcp, false)
         };
-        self.opened.extend(&self.open);
-        if let Some(port) = self.closed_udp_port(process, is_on_host) {
-            return Some(TaskSymptom::PortClosed(port));
+        self.remember_open_ports(ports);
+        if !ports.published_udp.is_empty() {
+            let sockets = socket_table::open_addresses((*pid).into(), PortProtocol::Udp);
+            if let Some(symptom) = self.udp_symptom(&ports.published_udp, &sockets, is_on_host) {
+                return Some(symptom);
+            }
         }
         // A process can listen on another number than its target port, so only a port that it has closed is a symptom.
         self.port_symptom(ports)
             .filter(|symptom| *is_container || matches!(symptom, TaskSymptom::PortClosed(_)))
     }
 
-    fn closed_udp_port(
-        &mut self,
-        TaskProcess { pid, ports, .. }: &TaskProcess,
-        is_on_host: bool,
-    ) -> Option<u16> {
-        if ports.published_udp.is_empty() {
-            return None;
+    fn remember_open_ports(&mut self, expected: &ExpectedPorts) {
+        if self.opened.len() > self.open.len() + CLOSED_PORTS_MAX {
+            self.opened.retain(|opened| expected.all().any(|port| port == *opened));
         }
-        let open = socket_table::open_ports((*pid).into(), PortProtocol::Udp, is_on_host);
-        self.opened_udp.extend(ports.published_udp.iter().filter(|port| open.contains(port)));
-        self.opened_udp.difference(&open).next().copied()
+        self.opened.extend(&self.open);
+    }
+
+    /// Finds a published port that the task has closed, or that it has only opened on the loopback address of its container.
+    fn udp_symptom(
+        &mut self,
+        published: &[u16],
+        sockets: &[SocketAddr],
+        is_on_host: bool,
+    ) -> Option<TaskSymptom> {
+        let bound = || sockets.iter().filter(|socket| published.contains(&socket.port()));
+        let reachable = bound().filter(|socket| is_on_host || !socket.ip().is_loopback());
+        let open = BTreeSet::from_iter(reachable.map(SocketAddr::port));
+        self.opened_udp.extend(&open);
+        let closed = self.opened_udp.difference(&open).next().copied();
+        let private = bound().map(SocketAddr::port).find(|port| !open.contains(port));
+        closed.map(TaskSymptom::PortClosed).or(private.map(TaskSymptom::PortUnopened))
     }
 
     /// Many services publish ports that their program never opens. Such a port is only a symptom if nothing shows that the
@@ -201,21 +217,24 @@ mod tests {
     }
 
     #[test]
-    fn published_udp_port_must_stay_open() {
-        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        let port = socket.local_addr().unwrap().port();
-        let process = TaskProcess {
-            task: TaskId(1),
-            pid: std::process::id() as i32,
-            group_name: "no control group has this name".into(),
-            is_container: false,
-            ports: ExpectedPorts { published_udp: vec![1, port], ..ExpectedPorts::default() },
-        };
+    fn published_udp_port_must_be_reachable_and_stay_open() {
         let mut task = ExaminedTask::default();
-        let mut examine = || task.examine(&process, &[], &CgroupHierarchies::parse(""));
-        assert_eq!(examine(), None);
-        drop(socket);
-        assert_eq!(examine(), Some(TaskSymptom::PortClosed(port)));
+        let mut examine = |socket: &str| task.udp_symptom(&[1, 53], &[socket.parse().unwrap()], false);
+        assert_eq!(examine("0.0.0.0:99"), None);
+        assert_eq!(examine("127.0.0.1:53"), Some(TaskSymptom::PortUnopened(53)));
+        assert_eq!(examine("0.0.0.0:53"), None);
+        assert_eq!(examine("0.0.0.0:99"), Some(TaskSymptom::PortClosed(53)));
+    }
+
+    #[test]
+    fn temporary_ports_are_forgotten_and_expected_ports_are_not() {
+        let expected = ExpectedPorts { published: vec![1], ..ExpectedPorts::default() };
+        let mut task = ExaminedTask::default();
+        for port in 1..1_000 {
+            task.open = [port].into();
+            task.remember_open_ports(&expected);
+        }
+        assert!(task.opened.contains(&1) && !task.opened.contains(&2));
     }
 
     fn examined(opened: &[u16], open: &[u16]) -> ExaminedTask {
