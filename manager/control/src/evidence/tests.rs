@@ -81,6 +81,11 @@ impl Scene {
 
     /// Runs a new leader for some seconds. Returns the object and the kind of each problem.
     fn lead(&mut self, seconds: u64) -> String {
+        self.lead_with(seconds, |_, _| {})
+    }
+
+    /// Like `lead`. In each second, `change` can modify what the first node reports.
+    fn lead_with(&mut self, seconds: u64, change: impl Fn(u64, &mut NodeEvidence)) -> String {
         let me = Peer { node: NodeId(1), addr: ([10, 0, 0, 1], 2377).into() };
         let tables = &mut self.view.tables;
         let mut topic =
@@ -90,6 +95,7 @@ impl Scene {
         let mut random = SeededRandom::new(self.view.now.0, "IDs");
         for now in (0..=seconds).map(|second| Monotonic(Duration::from_secs(second))) {
             self.view.now = self.view.now.plus(Duration::from_secs(1));
+            change(now.0.as_secs(), &mut self.evidence);
             for node in &self.reporting {
                 let evidence = if *node == me.node { self.evidence.clone() } else { NodeEvidence::default() };
                 let tasks = self.examined.iter().map(|task| (*task, Default::default())).collect();
@@ -141,7 +147,7 @@ fn service_without_confirmed_tasks_is_named_within_a_minute() {
         (2, "running deaf",       900, ""),
         (1, "preparing",          700, MISSING),
         (1, "",                   60,  MISSING),
-        (1, "shutdown",           60,  MISSING),
+        (1, "shutdown",           45,  MISSING),
         (1, "shutdown starting",  60,  MISSING),
         (1, "pending",            60,  MISSING),
         (2, "running ready",      60,  MISSING),
@@ -160,6 +166,19 @@ fn service_without_confirmed_tasks_is_named_within_a_minute() {
     ];
     for (replicas, tasks, seconds, expected) in cases {
         assert_eq!(Scene::new(replicas, tasks).lead(seconds), expected, "{tasks} after {seconds} s");
+    }
+}
+
+#[test]
+fn waits_for_a_task_and_for_its_refusals_do_not_add_up() {
+    let refusal = PortRefusal { kind: RefusalKind::WrongPort, port: 80 };
+    for (first_task, expected) in [("paused", "web/wrong-port"), ("running", "")] {
+        let problems = Scene::new(1, first_task).lead_with(60, |second, evidence| match second {
+            30 => evidence.symptoms.clear(),
+            50 => _ = evidence.refusals.insert(TaskId(1), refusal),
+            _ => {}
+        });
+        assert_eq!(problems, expected);
     }
 }
 

@@ -3,6 +3,7 @@
 //! A healthy cluster causes no writes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ use crate::volumes::backup;
 
 /// A shorter confirmation does not restart the wait for a doubt, because a crashing task seems to work between its crashes.
 const CONFIRMATION_TIME_MIN: Duration = Duration::from_secs(12);
+/// Time that a node needs to report that the clients of a new task fail.
+const CLIENT_REPORT_TIME: Duration = Duration::from_secs(35);
 /// Time in which a new leader collects the requests and the lists of backups that its predecessor had.
 const TAKEOVER_TIME: Duration = Duration::from_secs(60);
 /// Intervals at which backup targets are listed. Providers of S3 charge for each request.
@@ -34,8 +37,9 @@ pub struct EvidenceControl {
     /// `None` while a comparison runs.
     next_at: Option<Monotonic>,
     compared: Option<UnconfirmedClaims>,
-    /// The first and the last time at which each claim was not confirmed.
-    unconfirmed: BTreeMap<Claim, (Monotonic, Monotonic)>,
+    has_compared: bool,
+    /// The last period in which each claim was not confirmed, until `CLIENT_REPORT_TIME` after its end.
+    unconfirmed: BTreeMap<Claim, Range<Monotonic>>,
     listings: BTreeMap<String, Arc<TargetListing>>,
     /// The targets that are being listed, each with `true` if a backup has ended since the request.
     listing: BTreeMap<String, bool>,
@@ -120,10 +124,11 @@ impl EvidenceControl {
         random: &mut dyn Random,
     ) -> Vec<ProposedChange> {
         let now = view.now;
-        for claim in claims.keys() {
-            self.unconfirmed.entry(*claim).or_insert((now, now)).1 = now;
+        self.unconfirmed.retain(|_, period| now.since(period.end) < CLIENT_REPORT_TIME);
+        for (claim, reason) in &claims {
+            self.unconfirmed.insert(*claim, self.start_of_wait(*claim, reason, now)..now);
         }
-        self.unconfirmed.retain(|_, (_, last)| now.since(*last) < CONFIRMATION_TIME_MIN);
+        self.has_compared = true;
 
         let mut writes = Vec::new();
         for stored in tables.doubts.iter() {
@@ -135,7 +140,7 @@ impl EvidenceControl {
             }
         }
         for (claim, reason) in claims {
-            let waited = now.since(self.unconfirmed[&claim].0);
+            let waited = now.since(self.unconfirmed[&claim].start);
             if waited >= patience(&reason) {
                 let since = Timestamp(view.wall.0.saturating_sub(waited.as_nanos() as u64));
                 writes.push(ObjectWrite::create(Doubt {
@@ -150,16 +155,34 @@ impl EvidenceControl {
         writes.into_iter().take(PROPOSAL_CHANGES_MAX).map(ProposedChange::Doubt).collect()
     }
 
+    fn ongoing(&self, claim: Claim, now: Monotonic) -> Option<&Range<Monotonic>> {
+        self.unconfirmed.get(&claim).filter(|period| now.since(period.end) < CONFIRMATION_TIME_MIN)
+    }
+
+    /// Returns when the wait for a doubt has begun. The waits during one outage must not add up to more than a minute.
+    fn start_of_wait(&self, claim: Claim, reason: &DoubtReason, now: Monotonic) -> Monotonic {
+        match (self.ongoing(claim, now), claim, reason) {
+            (Some(period), ..) => period.start,
+            // The outage has begun with a missing task, and continues because its successor refuses the clients.
+            (None, Claim::ClientsSucceed(service), DoubtReason::RefusedConnections(_)) => {
+                self.unconfirmed.get(&Claim::TasksWork(service)).map_or(now, |period| period.start)
+            }
+            // A new leader has already waited before its first comparison.
+            (None, _, DoubtReason::MissingTasks) if !self.has_compared => self.began_at,
+            (None, ..) => now,
+        }
+    }
+
     /// Returns `true` if the last comparison could neither confirm nor refute a stored doubt.
     fn awaits_evidence(&self, stored: &Doubt, now: Monotonic) -> bool {
         match stored.claim {
             Claim::ClientsSucceed(_) | Claim::BackupExists(_) => {
-                now.since(self.began_at) < TAKEOVER_TIME || self.unconfirmed.contains_key(&stored.claim)
+                now.since(self.began_at) < TAKEOVER_TIME || self.ongoing(stored.claim, now).is_some()
             }
             // Crash loops and lossy paths would otherwise cause writes all the time.
             Claim::TasksWork(_) | Claim::AnyTaskWorks(_) | Claim::NodeResponds(_) => {
                 matches!(stored.reason, DoubtReason::MissingTasks | DoubtReason::BrokenPath { .. })
-                    && self.unconfirmed.contains_key(&stored.claim)
+                    && self.ongoing(stored.claim, now).is_some()
             }
             Claim::RoutesAreOpen(_) | Claim::StandbyIsRecent(_) => false,
         }
