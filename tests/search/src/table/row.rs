@@ -37,6 +37,8 @@ pub struct DeployedKinds {
     should_work: bool,
     /// The kind and the start of each outage that `doctor` has reported.
     reported_outages: BTreeSet<(&'static str, Monotonic)>,
+    /// The last time at which the manager did not respond. `doctor` then fails, which also reports a problem.
+    manager_missed_at: Monotonic,
     failed: FailedKinds,
 }
 
@@ -51,6 +53,7 @@ impl DeployedKinds {
             has_job_run: true,
             should_work: false,
             reported_outages: BTreeSet::new(),
+            manager_missed_at: Monotonic::default(),
             failed: FailedKinds::new(),
         })
     }
@@ -118,12 +121,18 @@ impl DeployedKinds {
     /// Checks that `doctor` names each service that has failed its client for a minute, or a node, or the managers (G12).
     fn check_outages(&mut self) {
         let now = SystemClock.monotonic();
+        if KINDS.iter().all(|kind| self.clients.of(kind.name).failing_since.is_none()) {
+            return;
+        }
+        let Ok(problems) = self.cluster.problems() else {
+            self.manager_missed_at = now;
+            return;
+        };
         for kind in KINDS {
             let Some(since) = self.clients.of(kind.name).failing_since else { continue };
             if self.reported_outages.contains(&(kind.name, since)) || now.since(since) < REPORT_TIME / 2 {
                 continue;
             }
-            let Ok(problems) = self.cluster.problems() else { continue };
             let names_cause = items(&problems).any(|problem| {
                 problem["Severity"] == "error"
                     && matches!(text(&problem["Object"]["Kind"]), "node" | "cluster")
@@ -136,7 +145,7 @@ impl DeployedKinds {
             });
             if names_cause || names_port || self.problem_of(kind).is_some() {
                 self.reported_outages.insert((kind.name, since));
-            } else if now.since(since) > REPORT_TIME {
+            } else if now.since(since.max(self.manager_missed_at)) > REPORT_TIME {
                 self.failed
                     .entry(kind.name)
                     .or_insert("G12: it has failed for a minute without a problem".into());
