@@ -2,11 +2,14 @@
 //! manages it.
 //!
 //! - `ports`: sends packets to the published ports from outside. `tasks`: sends a DNS query from a container.
+//! - `trace`: records how far a packet gets. `restrictions`: finds the ports with an allow-list or a rate limit.
 //!
 //! Not here: the rule that lets tasks pass (`runtime::docker::isolation`). Published ports follow the firewall.
 
 mod ports;
+mod restrictions;
 mod tasks;
+mod trace;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -89,7 +92,7 @@ async fn closed_ports(
     if published.is_empty() {
         return Ok(Vec::new());
     }
-    let open = match kept {
+    let mut open = match kept {
         Some(open) => open,
         None => PortProbe::create(inner.node).await?,
     };

@@ -1,8 +1,7 @@
 //! Sends packets to the published ports from a network namespace of its own, which the firewall treats like another
 //! machine. The packets seem to arrive on the interface of the default route, because many rules only apply to it.
 //!
-//! Rules before and after all firewalls record the packets that arrive and those that pass. The last rule drops them, so
-//! that no task sees a connection.
+//! Not here: the rules that record how far each packet gets (`trace`).
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -10,9 +9,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
-use anyhow::Context;
 use model::object::NodeId;
 use model::object::ports::PortProtocol;
+use nix::net::if_::if_nametoindex;
 use nix::sched::{CloneFlags, setns, unshare};
 use serde_json::Value;
 use tokio::process::Command;
@@ -20,6 +19,8 @@ use tracing::debug;
 use traffic::table::PublishedPort;
 
 use super::in_own_thread;
+use super::restrictions::{self, FirewallRules};
+use super::trace::{self, PacketStage, PacketTrace};
 use crate::machine::nft;
 use crate::machine::program;
 
@@ -28,7 +29,7 @@ const DELIVERY_TIME: Duration = Duration::from_millis(200);
 /// No connection is accepted, so each attempt only has to send its first packet.
 const CONNECT_WAIT: Duration = Duration::from_millis(1);
 
-/// Shows whether the packets of the probe reach the rules for input. No rule before these should concern this port.
+/// An unused port. If its packets are lost, too, the cause is the address of the probe, and no rule for a published port.
 const CONTROL_PORT: PublishedPort = PublishedPort { protocol: PortProtocol::Udp, port: 9, address: None };
 
 /// A network namespace with a link to this node. The kernel deletes both when the namespace is closed.
@@ -39,6 +40,10 @@ pub struct PortProbe {
     node_address: Ipv4Addr,
     /// Source address of the packets.
     probe_address: Ipv4Addr,
+    /// The interface on which the packets seem to arrive. `None` if they arrive on the link of the probe.
+    redirected_to: Option<String>,
+    /// The ports that have blocked the probe on purpose. They get no further packets, which could use up a rate limit.
+    restricted: BTreeSet<PublishedPort>,
 }
 
 impl PortProbe {
@@ -66,51 +71,97 @@ impl PortProbe {
             &format!("address add {other}/30 dev probe\nlink set probe up\nroute add default via {own}"),
         )
         .await?;
-        if let Err(error) = redirect_to_default_interface(&name).await {
-            debug!(error = format!("{error:#}"), "firewall rules for single interfaces are not checked");
-        }
-        Ok(Self { namespace, name, node_address: own, probe_address: other })
+        Ok(Self {
+            namespace,
+            name,
+            node_address: own,
+            probe_address: other,
+            redirected_to: None,
+            restricted: BTreeSet::new(),
+        })
     }
 
-    /// Returns the ports whose packets have arrived at this node, but have not passed its firewalls.
+    /// Returns the ports that the firewalls of this node block, except those with an allow-list or a rate limit.
     pub async fn closed_ports(
-        &self,
+        &mut self,
         address: IpAddr,
         ports: &BTreeSet<PublishedPort>,
     ) -> anyhow::Result<Vec<PublishedPort>> {
-        if let Some(closed) = self.check(address, ports).await? {
+        let interface = default_interface().await?;
+        self.redirect(interface.clone().filter(|interface| !has_strict_source_check(interface))).await;
+        let mut closed = self.closed_for_strangers(address, &(ports - &self.restricted)).await?;
+        if closed.is_empty() && self.restricted.is_empty() {
             return Ok(closed);
         }
-        // A strict `rp_filter` drops the redirected packets, because their source belongs to another interface.
-        tc(&format!("qdisc delete dev {} ingress", self.name)).await?;
-        Ok(self.check(address, ports).await?.unwrap_or_default())
+
+        let text = restrictions::read_rules().await;
+        let is_other_interface = |name: &str| {
+            name != "lo"
+                && Some(name) != interface.as_deref()
+                && (name.ends_with(['+', '*']) || if_nametoindex(name).is_ok())
+        };
+        let rules = FirewallRules::parse(&text, &is_other_interface);
+        self.restricted.extend(&closed);
+        self.restricted.retain(|port| ports.contains(port) && rules.restrict(*port));
+        closed.retain(|port| !self.restricted.contains(port));
+        Ok(closed)
     }
 
-    /// Returns `None` if the packets were dropped because of their source address.
-    async fn check(
-        &self,
+    async fn closed_for_strangers(
+        &mut self,
         address: IpAddr,
         ports: &BTreeSet<PublishedPort>,
-    ) -> anyhow::Result<Option<Vec<PublishedPort>>> {
+    ) -> anyhow::Result<Vec<PublishedPort>> {
+        use PacketStage::*;
+        let mut trace = self.trace(address, ports).await?;
+        if !trace.reached(Routed, CONTROL_PORT) && self.redirected_to.is_some() {
+            // The interface is down, or a rule drops its packets with link-local sources.
+            self.redirect(None).await;
+            trace = self.trace(address, ports).await?;
+        }
+        let loses_request = |port| trace.reached(Routed, CONTROL_PORT) && !trace.reached(Passed, port);
+        let loses_response = |port| {
+            trace.reached(Left, CONTROL_PORT) && trace.reached(Answered, port) && !trace.reached(Left, port)
+        };
+        Ok(ports.iter().copied().filter(|port| loses_request(*port) || loses_response(*port)).collect())
+    }
+
+    async fn redirect(&mut self, interface: Option<String>) {
+        if self.redirected_to == interface {
+            return;
+        }
+        let link = &self.name;
+        let _ = tc(&format!("qdisc delete dev {link} ingress")).await; // fails if there is no redirect
+        self.redirected_to = interface;
+        let Some(interface) = &self.redirected_to else { return };
+        let commands = format!(
+            "qdisc add dev {link} ingress\n\
+             filter add dev {link} ingress protocol ip u32 match u32 0 0 action mirred ingress redirect dev {interface}"
+        );
+        if let Err(error) = tc(&commands).await {
+            debug!(error = format!("{error:#}"), "firewall rules for single interfaces are not checked");
+        }
+    }
+
+    /// Sends a packet to each port while the rules of `trace` exist.
+    async fn trace(&self, address: IpAddr, ports: &BTreeSet<PublishedPort>) -> anyhow::Result<PacketTrace> {
         let name = &self.name;
-        nft::apply(&rules(name, self.probe_address)).await?;
+        let rules = trace::rules(self.probe_address);
+        let ports = ports.iter().copied().chain([CONTROL_PORT]).collect();
+        let delete = nft::delete_table("ip", name);
+        nft::apply(&format!("{delete}table ip {name} {{\n{rules}}}\n")).await?;
         let listed = async {
-            self.send(address, ports.iter().copied().chain([CONTROL_PORT]).collect()).await?;
+            self.send(address, ports).await?;
+            // Test the opposite direction. The call fails if a firewall drops the datagram.
+            let _ = UdpSocket::bind((self.node_address, 0))?
+                .send_to(&[], (self.probe_address, CONTROL_PORT.port));
             tokio::time::sleep(DELIVERY_TIME).await;
             program::run(Command::new("nft").args(["--json", "list", "table", "ip", name]), "nftables", "")
                 .await
         };
         let listed = listed.await;
-        nft::apply(&nft::delete_table("ip", name)).await?;
-        let listed: Value = serde_json::from_str(&listed?)?;
-        let contains = |stage: &str, port: &PublishedPort| {
-            let mut sets = listed["nftables"].as_array().into_iter().flatten().map(|object| &object["set"]);
-            let set = sets.find(|set| set["name"] == format!("{stage}_{}", port.protocol));
-            set.and_then(|set| set["elem"].as_array())
-                .is_some_and(|elements| elements.contains(&port.port.into()))
-        };
-        let closed = ports.iter().filter(|port| contains("arrived", port) && !contains("passed", port));
-        Ok(contains("routed", &CONTROL_PORT).then(|| closed.copied().collect()))
+        nft::apply(&delete).await?;
+        Ok(serde_json::from_str(&listed?)?)
     }
 
     async fn send(&self, address: IpAddr, ports: Vec<PublishedPort>) -> std::io::Result<()> {
@@ -122,7 +173,7 @@ impl PortProbe {
             let datagrams = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
             for port in ports {
                 let target = SocketAddr::new(port.address.unwrap_or(address), port.port);
-                // A packet that is not sent does not arrive, so its port does not count as closed.
+                // Each connection attempt fails. The trace contains the result.
                 let _ = match port.protocol {
                     PortProtocol::Udp => datagrams.send_to(&[], target).map(drop),
                     PortProtocol::Tcp | PortProtocol::Sctp => {
@@ -144,110 +195,20 @@ async fn tc(commands: &str) -> anyhow::Result<()> {
     ip(Command::new("tc"), commands).await
 }
 
-async fn redirect_to_default_interface(link: &str) -> anyhow::Result<()> {
+async fn default_interface() -> anyhow::Result<Option<String>> {
     let mut list = Command::new("ip");
     list.args(["-json", "-4", "route", "show", "default"]);
     let routes: Value = serde_json::from_str(&program::run(&mut list, "iproute2", "").await?)?;
-    let interface = routes[0]["dev"].as_str().context("the node has no default route")?;
-    tc(&format!(
-        "qdisc add dev {link} ingress\n\
-         filter add dev {link} ingress protocol ip u32 match u32 0 0 action mirred ingress redirect dev {interface}"
-    ))
-    .await
+    Ok(routes[0]["dev"].as_str().map(Into::into))
 }
 
-fn rules(name: &str, source: Ipv4Addr) -> String {
-    let mut rules = String::new();
-    for stage in ["arrived", "routed", "passed"] {
-        for protocol in ["tcp", "udp"] {
-            rules += &format!("set {stage}_{protocol} {{ type inet_service; flags dynamic; }}\n");
-        }
-    }
-    // The engine forwards the ports with the mode `host` to their containers, and translates them before.
-    #[rustfmt::skip]
-    let chains = [ // stage, hook, priority, port, verdict
-        ("arrived", "prerouting", -10_000, "th dport",              "accept"),
-        ("routed",  "input",      -10_000, "th dport",              "accept"),
-        ("passed",  "input",      10_000,  "th dport",              "drop"),
-        ("passed",  "forward",    10_000,  "ct original proto-dst", "drop"),
-    ];
-    for (stage, hook, priority, port, verdict) in chains {
-        rules += &format!("chain {stage}_{hook} {{ type filter hook {hook} priority {priority};\n");
-        for protocol in ["tcp", "udp"] {
-            rules += &format!(
-                "ip saddr {source} meta l4proto {protocol} add @{stage}_{protocol} {{ {port} }} {verdict}\n"
-            );
-        }
-        rules += "}\n";
-    }
-    format!("{}table ip {name} {{\n{rules}}}\n", nft::delete_table("ip", name))
+/// Returns `true` if the kernel would drop redirected packets, because their source belongs to another interface.
+fn has_strict_source_check(interface: &str) -> bool {
+    let read = |name| {
+        std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{name}/rp_filter")).unwrap_or_default()
+    };
+    read("all").max(read(interface)).trim() == "1"
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    #[ignore = "needs root"]
-    async fn ports_that_any_firewall_drops_or_rejects_are_closed() {
-        // Only the thread of this test and the programs that it starts use the new namespace.
-        unshare(CloneFlags::CLONE_NEWNET).expect("root can create a network namespace");
-        let firewall = "table inet other { chain input { type filter hook input priority 10; policy drop;
-            tcp dport 80 accept; udp dport 53 accept; tcp dport 81 reject; }; }";
-        nft::apply(firewall).await.unwrap();
-        let port = |(protocol, port)| PublishedPort { protocol, port, address: None };
-        use PortProtocol::{Tcp, Udp};
-        let ports = [(Tcp, 80), (Tcp, 81), (Tcp, 53), (Udp, 53), (Udp, 80)].map(port).into();
-        let (probe, any) = (PortProbe::create(NodeId(1)).await.unwrap(), Ipv4Addr::UNSPECIFIED.into());
-        assert_eq!(
-            probe.closed_ports(any, &ports).await.unwrap(),
-            [(Tcp, 53), (Tcp, 81), (Udp, 80)].map(port)
-        );
-        nft::apply(&nft::delete_table("inet", "other")).await.unwrap();
-        assert_eq!(probe.closed_ports(any, &ports).await.unwrap(), []);
-    }
-
-    #[tokio::test]
-    #[ignore = "needs root"]
-    async fn rules_before_the_routing_and_for_forwarded_ports_apply() {
-        unshare(CloneFlags::CLONE_NEWNET).expect("root can create a network namespace");
-        std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
-        let bridge =
-            "link add engine type veth peer name container\nlink set container up\nlink set engine up
-            address add 172.17.0.1/16 dev engine";
-        ip(Command::new("ip"), bridge).await.unwrap();
-        let firewall = "table ip other {
-            chain raw { type filter hook prerouting priority -300; tcp dport 80 drop; }
-            chain engine { type nat hook prerouting priority -100; tcp dport { 82, 83 } dnat to 172.17.0.2:8000; }
-            chain user { type filter hook forward priority 0; meta l4proto tcp ct original proto-dst 82 drop; }
-        }";
-        nft::apply(firewall).await.unwrap();
-        let port = |port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None };
-        let probe = PortProbe::create(NodeId(1)).await.unwrap();
-        let found =
-            probe.closed_ports(Ipv4Addr::UNSPECIFIED.into(), &[80, 81, 82, 83].map(port).into()).await;
-        assert_eq!(found.unwrap(), [80, 82].map(port));
-    }
-
-    #[tokio::test]
-    #[ignore = "needs root"]
-    async fn rules_for_the_interface_of_the_default_route_apply() {
-        unshare(CloneFlags::CLONE_NEWNET).expect("root can create a network namespace");
-        let uplink = "link add eth0 type veth peer name router\nlink set router up\nlink set eth0 up
-            address add 192.0.2.2/24 dev eth0\nroute add default via 192.0.2.1";
-        ip(Command::new("ip"), uplink).await.unwrap();
-        let firewall = "table inet other { chain input { type filter hook input priority 0;
-            iifname eth0 tcp dport 80 drop; iifname != eth0 tcp dport 81 drop; }; }";
-        nft::apply(firewall).await.unwrap();
-        let port = |port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None };
-        let ports = [80, 81].map(port).into();
-        let probe = PortProbe::create(NodeId(1)).await.unwrap();
-        for (rp_filter, closed) in [("2", 80), ("1", 81)] {
-            for interface in ["all", "eth0"] {
-                std::fs::write(format!("/proc/sys/net/ipv4/conf/{interface}/rp_filter"), rp_filter).unwrap();
-            }
-            let found = probe.closed_ports(Ipv4Addr::UNSPECIFIED.into(), &ports).await.unwrap();
-            assert_eq!(found, [port(closed)], "rp_filter {rp_filter}");
-        }
-    }
-}
+mod tests;
