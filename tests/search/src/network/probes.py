@@ -51,8 +51,8 @@ def server():
         say = lambda x: c.sendall(str(x).encode())
         while words := c.recv(200).decode().split():
             match words:
-                case ["eval", code]:
-                    say(attempt(eval, code, globals(), dict(peer=peer, count=count)))
+                case ["eval", *code]:
+                    say(attempt(eval, " ".join(code), globals(), dict(peer=peer, count=count)))
                 case ["note", key, value]:
                     count[key] = value
                     say("ok")
