@@ -114,13 +114,16 @@ impl Contacts {
             || self.others.iter().any(|other| !roster.is_active(other.node))
     }
 
-    /// Returns an active member with which to compare the member list. In about half of the calls, prefers managers,
-    /// because only managers send the list of removed nodes.
-    pub fn pick_compare_target(&mut self, roster: &Roster, rng: &mut StdRng) -> Option<GossipIdentity> {
+    /// Returns the member with which to compare the member list. In about half of the calls, this is `manager`, because
+    /// only managers send the list of removed nodes.
+    pub fn pick_compare_target(
+        &mut self,
+        manager: Option<GossipIdentity>,
+        partners: &[GossipIdentity],
+        rng: &mut StdRng,
+    ) -> Option<GossipIdentity> {
         self.turn += 1;
-        let manager = self.turn.is_multiple_of(2);
-        let ids = roster.active().map(|member| member.id);
-        ids.clone().filter(|id| manager && id.manager).choose(&mut *rng).or_else(|| ids.choose(rng))
+        manager.filter(|_| self.turn.is_multiple_of(2)).or_else(|| partners.choose(rng).copied())
     }
 
     fn absent<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = Peer> + 'a {

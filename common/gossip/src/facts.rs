@@ -114,6 +114,7 @@ impl FactSource {
 pub(super) struct FactBook {
     pub now: Monotonic,
     pub source: FactSource,
+    pub me: Option<GossipIdentity>,
     /// Node that sent the datagram which is being processed.
     pub sender: Option<NodeId>,
     leader: Option<(LeaderHint, u64)>,

@@ -189,8 +189,7 @@ impl GossipHandle {
         self.send(GossipCommand::Change { manager: None, addr: Some(addr) }).await
     }
 
-    /// Changes how fast gossip detects failed nodes. Only the interval and timeout of random probes stay the same until
-    /// the next start.
+    /// Changes how fast gossip detects failed nodes.
     pub async fn set_preset(&self, preset: LivenessPreset) -> Result<(), GossipClosed> {
         self.send(GossipCommand::SetPreset(preset)).await
     }

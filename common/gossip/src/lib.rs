@@ -13,6 +13,7 @@ mod identity;
 mod membership;
 mod outbox;
 mod packet;
+mod partners;
 mod presets;
 mod roster;
 mod timers;

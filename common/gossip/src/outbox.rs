@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use foca::{Notification, OwnedNotification, Runtime, Timer};
+use foca::{Message, Notification, OwnedNotification, Runtime, Timer};
 use transport::Peer;
 
 use super::identity::GossipIdentity;
@@ -13,6 +13,8 @@ use super::packet;
 #[derive(Default)]
 pub(super) struct FocaOutbox {
     pub sends: VecDeque<(Peer, Bytes)>,
+    /// Datagrams with updates, which any member can receive.
+    pub gossip: VecDeque<Bytes>,
     pub timers: Vec<(Duration, Timer<GossipIdentity>)>,
     pub notifications: Vec<OwnedNotification<GossipIdentity>>,
 }
@@ -23,7 +25,12 @@ impl Runtime<GossipIdentity> for FocaOutbox {
     }
 
     fn send_to(&mut self, to: GossipIdentity, data: &[u8]) {
-        self.sends.push_back((to.peer(), packet::add_format(data)));
+        let datagram = packet::add_format(data);
+        if packet::parse_datagram(&datagram).is_ok_and(|(header, _)| header.message == Message::Gossip) {
+            self.gossip.push_back(datagram);
+        } else {
+            self.sends.push_back((to.peer(), datagram));
+        }
     }
 
     fn submit_after(&mut self, timer: Timer<GossipIdentity>, after: Duration) {

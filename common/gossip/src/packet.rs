@@ -98,8 +98,8 @@ pub(super) fn compose(
 #[derive(Debug, Default)]
 pub(super) struct PacketCodec {
     scratch: Vec<u8>,
-    /// Shared with `GossipMembership`. The codec only reads the highest generation that the sender of the current
-    /// packet can report, which is lower for workers than for managers.
+    /// Shared with `GossipMembership`. The codec reads the identity of this node, and the highest generation that the
+    /// sender of the current packet can report, which is lower for workers than for managers.
     book: SharedFactBook,
 }
 
@@ -152,8 +152,12 @@ impl Codec<GossipIdentity> for PacketCodec {
     }
 
     fn decode_header(&mut self, buffer: impl Buf) -> Result<Header<GossipIdentity>, PacketError> {
-        let header: Header<GossipIdentity> = take(buffer)?;
+        let mut header: Header<GossipIdentity> = take(buffer)?;
         check_generation(&header.src)?;
+        // Foca addresses gossip to a random member, but the sender has delivered it to a partner instead.
+        if header.message == Message::Gossip {
+            header.dst = self.book.open().me.unwrap_or(header.dst);
+        }
         Ok(header)
     }
 

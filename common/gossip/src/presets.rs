@@ -17,11 +17,9 @@ pub struct GossipPreset {
     pub watch_period: Duration,
     /// Time to wait until the watched node responds to a probe. After three probes without a response, it is suspected.
     pub watch_timeout: Duration,
-    /// Interval between two probes of nodes that are selected at random. Each node sends them in addition to the probes
-    /// of its watched node.
+    /// Interval between two probes of partners. Each node sends them in addition to the probes of its watched node.
     pub probe_period: Duration,
-    /// Time to wait for a response to a random probe. If there is none, this node asks other nodes to probe the same
-    /// node.
+    /// Time to wait for a response from a partner. If there is none, this node asks other nodes to probe the partner.
     pub probe_timeout: Duration,
     /// Time in which a suspected node can refute the suspicion before it is declared down. The time is extended while
     /// this node itself has problems, such as late wake-ups.
@@ -98,8 +96,9 @@ impl GossipPreset {
 
     pub(super) fn config(&self, transmissions: NonZeroU8) -> foca::Config {
         foca::Config {
-            probe_period: self.probe_period,
-            probe_rtt: self.probe_timeout,
+            // Foca sends no probes of its own, and rejects changes of these two values.
+            probe_period: LAN.probe_period,
+            probe_rtt: LAN.probe_timeout,
             num_indirect_probes: non_zero(self.fanout),
             max_transmissions: transmissions,
             suspect_to_down_after: self.suspicion,

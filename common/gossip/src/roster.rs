@@ -12,6 +12,7 @@ use model::time::Monotonic;
 
 use super::facts::{LeaderHint, RemovedNode};
 use super::identity::GossipIdentity;
+use super::partners;
 
 /// Another node, as seen by this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +53,8 @@ pub enum GossipEvent {
 pub(super) struct Roster {
     members: BTreeMap<NodeId, GossipNode>,
     suspects: BTreeSet<NodeId>,
+    /// `None` if the active members have changed since the partners were selected.
+    partners: Option<Vec<NodeId>>,
     /// Members whose entries have changed. `GossipMembership::next_touched` returns and removes them.
     pub touched: BTreeSet<NodeId>,
     pub events: VecDeque<GossipEvent>,
@@ -81,7 +84,29 @@ impl Roster {
         self.get(node).is_some_and(|member| member.state.is_active())
     }
 
+    /// Returns the active members in the order of IDs, beginning after `me`.
+    pub fn ring(&self, me: NodeId) -> impl Iterator<Item = GossipIdentity> {
+        let around = self.all().take_while(move |member| member.id.node < me);
+        self.after(me).chain(around).filter(|member| member.state.is_active()).map(|member| member.id)
+    }
+
+    /// Returns the partners of `me`. They include its watched node, so that every member is the partner of some node.
+    pub fn partners(&mut self, me: NodeId) -> Vec<GossipIdentity> {
+        if self.partners.is_none() {
+            let mut ring = self.ring(me).map(|id| id.node);
+            let watched = ring.next();
+            let selected = watched.into_iter().chain(partners::select(me, ring)).collect();
+            self.partners = Some(selected);
+        }
+        self.partners.iter().flatten().filter_map(|node| Some(self.get(*node)?.id)).collect()
+    }
+
+    pub fn suspects(&self) -> impl Iterator<Item = GossipIdentity> {
+        self.suspects.iter().filter_map(|node| Some(self.get(*node)?.id))
+    }
+
     pub fn up(&mut self, id: GossipIdentity, now: Monotonic) {
+        self.partners = None;
         self.touched.insert(id.node);
         let member = GossipNode { id, state: MemberState::Alive, since: now };
         let event = match self.members.insert(id.node, member) {
@@ -119,6 +144,7 @@ impl Roster {
             return false;
         }
         self.touched.insert(node);
+        self.partners = None;
         member.state = state;
         member.since = now;
         let member = *member;

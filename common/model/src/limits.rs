@@ -150,6 +150,8 @@ pub const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 pub const HANDSHAKES_MAX: usize = 512;
 /// Maximum number of unfinished QUIC handshakes from one address.
 pub const HANDSHAKES_PER_ADDRESS_MAX: usize = 128;
+/// Time after which an unused connection between two nodes is closed. Gossip probes each partner more often.
+pub const CONNECTION_IDLE_TIME_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of connections from clients without a certificate, which can only join the cluster.
 pub const JOIN_CONNECTIONS_MAX: usize = 64;
 /// Maximum number of connections without a certificate from one address.

@@ -117,10 +117,10 @@ impl GossipMembership {
     }
 
     /// Returns the nodes that receive a leave message directly: the leader and other managers. If these are fewer than
-    /// `DIRECT_TARGETS_MAX`, adds random workers.
+    /// `DIRECT_TARGETS_MAX`, adds partners.
     pub(super) fn leave_targets(&mut self) -> Vec<GossipIdentity> {
         let mut targets = self.some_managers();
-        let workers = self.roster.active().map(|member| member.id).filter(|id| !id.manager);
+        let workers = self.roster.partners(self.me().node).into_iter().filter(|id| !id.manager);
         let room = DIRECT_TARGETS_MAX.saturating_sub(targets.len());
         targets.extend(workers.sample(&mut self.rng, room));
         targets

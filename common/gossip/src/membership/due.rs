@@ -30,7 +30,10 @@ pub(super) const JOIN_PERIOD_MIN: Duration = Duration::from_millis(200);
 /// A timer, with the data that is needed when it fires.
 #[derive(Debug)]
 pub(super) enum MembershipTimer {
-    Foca(Timer<GossipIdentity>),
+    /// A member has been down for so long that it is removed from the list.
+    Forget(GossipIdentity),
+    /// A partner has not responded to a direct probe in time.
+    ProbeTimeout(GossipIdentity),
     /// The suspicion time of a member is over. If the health of this node itself is poor, the suspicion continues.
     SuspicionTimeout {
         raised: Monotonic,
@@ -55,6 +58,7 @@ pub(super) enum MembershipTimer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PeriodicTask {
     Watch,
+    Probe,
     Gossip,
     Join,
     Merge,
@@ -65,26 +69,17 @@ pub(super) enum PeriodicTask {
 }
 
 impl PeriodicTask {
-    pub(super) const COUNT: usize = 8;
+    pub(super) const COUNT: usize = 9;
 }
 
 impl TimerRank for MembershipTimer {
     fn rank(&self) -> u8 {
         match self {
-            // Timers that are due at the same time fire in the order of their ranks. Foca defines this order for its
-            // own timers.
-            MembershipTimer::Foca(Timer::SendIndirectProbe { .. }) => 0,
-            MembershipTimer::Foca(Timer::ProbeRandomMember(_)) => 1,
-            MembershipTimer::WatchTimeout { .. } | MembershipTimer::SuspectProbe { .. } => 2,
-            MembershipTimer::SuspicionTimeout { .. }
-            | MembershipTimer::Foca(Timer::ChangeSuspectToDown { .. }) => 3,
-            MembershipTimer::Foca(
-                Timer::PeriodicAnnounce(_)
-                | Timer::PeriodicGossip(_)
-                | Timer::PeriodicAnnounceDown(_)
-                | Timer::RemoveDown(_),
-            ) => 4,
-            MembershipTimer::Periodic(..) => 5,
+            MembershipTimer::ProbeTimeout(_)
+            | MembershipTimer::WatchTimeout { .. }
+            | MembershipTimer::SuspectProbe { .. } => 0,
+            MembershipTimer::SuspicionTimeout { .. } => 1,
+            MembershipTimer::Forget(_) | MembershipTimer::Periodic(..) => 2,
         }
     }
 }
@@ -92,13 +87,12 @@ impl TimerRank for MembershipTimer {
 impl GossipMembership {
     pub(super) fn fire(&mut self, due: MembershipTimer, now: Monotonic) {
         match due {
-            MembershipTimer::Foca(timer) => {
-                let forgotten = if let Timer::RemoveDown(id) = &timer { Some(*id) } else { None };
+            MembershipTimer::Forget(member) => {
+                let timer = Timer::RemoveDown(member);
                 self.count_errors(|membership| membership.foca.handle_timer(timer, &mut membership.outbox));
-                if let Some(id) = forgotten {
-                    self.roster.forget(&id);
-                }
+                self.roster.forget(&member);
             }
+            MembershipTimer::ProbeTimeout(member) => self.probe_indirectly(member),
             MembershipTimer::WatchTimeout { member, probes } => self.watch_timed_out(member, probes, now),
             MembershipTimer::SuspicionTimeout { raised, member, incarnation } => {
                 self.suspicion_timed_out(raised, member, incarnation, now)
@@ -125,6 +119,7 @@ impl GossipMembership {
     fn run_task(&mut self, task: PeriodicTask, now: Monotonic) {
         match task {
             PeriodicTask::Watch => self.watch(now),
+            PeriodicTask::Probe => self.probe(now),
             PeriodicTask::Gossip => self.gossip(now),
             PeriodicTask::Join => self.join(now),
             PeriodicTask::Merge => self.merge(now),
@@ -179,7 +174,9 @@ impl GossipMembership {
         if !self.connected {
             return;
         }
-        if let Some(target) = self.contacts.pick_compare_target(&self.roster, &mut self.rng) {
+        let manager = self.some_managers().first().copied();
+        let partners = self.roster.partners(self.me().node);
+        if let Some(target) = self.contacts.pick_compare_target(manager, &partners, &mut self.rng) {
             let compare = Fact::Compare(self.digest());
             self.send_packet(target, Message::Broadcast, &[], &[compare.encode()]);
         }

@@ -4,7 +4,8 @@
 //! It has no clock, socket or task. The caller provides the time and sends the datagrams. Before it calls `tick`, it
 //! must pass on all waiting datagrams, so that responses that arrived while this node was stalled are in time.
 //!
-//! Foca implements SWIM: random probes, suspicions, and the spreading of updates. This module adds:
+//! Foca implements SWIM: the member list, refutations, and the spreading of updates. This module adds:
+//! - a few partners, which get the updates and the probes instead of random members (`partners`, `probe`),
 //! - a watcher for every node, and direct probes of a suspect until it is declared down (`watch`),
 //! - a check of this node's own health (`health`),
 //! - immediate reports to managers if a node is suspected or down (`direct_packets`),
@@ -16,6 +17,7 @@
 
 mod direct_packets;
 mod due;
+mod probe;
 mod react;
 mod watch;
 
@@ -103,6 +105,11 @@ pub struct GossipMembership {
     /// Members that this node watches and that have not responded to its probes yet, with their generation. Each node
     /// watches the next active node in the order of IDs.
     awaiting_response: BTreeMap<NodeId, u64>,
+    /// The partner that has not responded to the current probe.
+    probed: Option<GossipIdentity>,
+    /// The numbers of probes and of gossip messages so far, which select the next partner.
+    probes: usize,
+    gossip_messages: usize,
     /// Members that this node itself suspects, with their generation and incarnation.
     suspicions: BTreeMap<NodeId, (u64, Incarnation)>,
     leading: Option<u64>,
@@ -166,6 +173,9 @@ impl GossipMembership {
             connected: false,
             current_sender: None,
             awaiting_response: BTreeMap::new(),
+            probed: None,
+            probes: 0,
+            gossip_messages: 0,
             suspicions: BTreeMap::new(),
             leading: None,
             push: FactPush::default(),
@@ -222,8 +232,12 @@ impl GossipMembership {
         match self.foca.handle_data(packet, &mut self.outbox) {
             Ok(()) => {
                 self.health.message_received();
-                if matches!(header.message, Message::Ack(_)) {
-                    self.probe_answered(from);
+                match header.message {
+                    Message::Ack(_) => self.probe_answered(from),
+                    Message::ForwardedAck { origin, .. } => {
+                        _ = self.probed.take_if(|probed| *probed == origin)
+                    }
+                    _ => {}
                 }
             }
             Err(error) => self.count(&error),
@@ -267,12 +281,18 @@ impl GossipMembership {
             MembershipTimer::WatchTimeout { member, .. } => {
                 awaiting_response.get(&member.node) != Some(&member.generation)
             }
+            MembershipTimer::ProbeTimeout(member) => self.probed != Some(*member),
             MembershipTimer::Periodic(task, at) => periodic_deadlines[*task as usize] != Some(*at),
             _ => false,
         });
     }
 
     pub fn next_send(&mut self) -> Option<(Peer, Bytes)> {
+        while let Some(datagram) = self.outbox.gossip.pop_front() {
+            self.gossip_messages += 1;
+            let partner = self.partner(self.gossip_messages);
+            self.outbox.sends.extend(partner.map(|partner| (partner.peer(), datagram)));
+        }
         self.outbox.sends.pop_front()
     }
 
@@ -339,14 +359,10 @@ impl GossipMembership {
         }
     }
 
-    /// Uses the intervals and timeouts of this preset from now on, except those of random probes. Timers that are
-    /// already set do not change.
+    /// Uses the intervals and timeouts of this preset from now on. Timers that are already set do not change.
     pub fn set_preset(&mut self, preset: LivenessPreset) {
         if self.phase == MembershipPhase::Member {
-            // Foca cannot change the interval and the timeout of its random probes while it runs, so these two keep
-            // their values.
-            let GossipPreset { probe_period, probe_timeout, .. } = self.preset;
-            self.preset = GossipPreset { probe_period, probe_timeout, ..GossipPreset::of(preset) };
+            self.preset = GossipPreset::of(preset);
             let config = self.preset.config(self.transmissions);
             self.count_errors(|membership| membership.foca.set_config(config));
         }
@@ -409,6 +425,7 @@ impl GossipMembership {
     fn note_context(&mut self, now: Monotonic, source: FactSource, sender: Option<NodeId>) {
         let mut book = self.book.open();
         book.now = now;
+        book.me = Some(*self.me());
         book.source = source;
         book.sender = sender;
     }

@@ -32,7 +32,10 @@ impl GossipMembership {
             notifications.into_iter().for_each(|notification| self.notified(notification, now));
         }
         for (after, timer) in std::mem::take(&mut self.outbox.timers) {
-            self.schedule(timer, after, now);
+            // The other timers of foca belong to its probes, which `probe` replaces.
+            if let Timer::RemoveDown(member) = timer {
+                self.timers.set(self.health.awake(now).plus(after), MembershipTimer::Forget(member));
+            }
         }
         if self.has_news_to_spread(now) && self.phase == MembershipPhase::Member {
             self.arm(PeriodicTask::Gossip, self.preset.gossip_period / 4, now);
@@ -146,6 +149,7 @@ impl GossipMembership {
                 self.arm(PeriodicTask::Merge, self.preset.merge_period, now);
                 let first = self.preset.watch_period.mul_f64(fraction(&mut self.rng));
                 self.arm(PeriodicTask::Watch, first, now);
+                self.arm(PeriodicTask::Probe, first + self.preset.probe_period, now);
             }
             OwnedNotification::Idle | OwnedNotification::Defunct => self.disconnected(now),
             OwnedNotification::Rejoin(id) => {
@@ -166,6 +170,7 @@ impl GossipMembership {
         self.connected = false;
         self.suspicions.clear(); // a node without a connection cannot judge others
         self.awaiting_response.clear();
+        self.probed = None;
         self.join_period = JOIN_PERIOD_MIN;
         self.arm(PeriodicTask::Join, Duration::ZERO, now);
     }
@@ -186,16 +191,5 @@ impl GossipMembership {
         self.count_errors(|membership| {
             membership.foca.apply_many(std::iter::once(update), true, &mut membership.outbox)
         });
-    }
-
-    fn schedule(&mut self, timer: Timer<GossipIdentity>, after: Duration, now: Monotonic) {
-        let at = self.health.awake(now).plus(after);
-        match timer {
-            // This module decides when a suspect is down, instead of foca, because it can extend the suspicion time.
-            Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
-                self.suspect(member_id, incarnation, now);
-            }
-            timer => self.timers.set(at, MembershipTimer::Foca(timer)),
-        }
     }
 }

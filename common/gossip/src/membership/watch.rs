@@ -1,9 +1,8 @@
 //! Watches one specific node, suspects it if it does not respond, and finally declares it down.
 //!
 //! Each node watches the next active node in the order of IDs, and the last node watches the first. In each period,
-//! every node is therefore probed at least once. With foca's random probes alone, a failed node can remain undetected
-//! for seconds. Foca still sends them, but less often: they find nodes that only their watcher can reach, and neighbors
-//! that have failed together.
+//! every node is therefore probed at least once. With the probes of partners alone (`probe`), a failed node can remain
+//! undetected for seconds.
 
 use foca::{Incarnation, Member as Update, Message, State};
 use model::object::NodeId;
@@ -33,9 +32,7 @@ impl GossipMembership {
         let free = |id: &GossipIdentity| {
             !self.suspicions.contains_key(&id.node) && !self.awaiting_response.contains_key(&id.node)
         };
-        let behind = self.roster.after(me).filter(|member| member.state.is_active()).map(|member| member.id);
-        let around = self.roster.active().map(|member| member.id).take_while(|id| id.node < me);
-        let next = behind.chain(around).find(free);
+        let next = self.roster.ring(me).find(free);
         if let Some(member) = next {
             self.awaiting_response.insert(member.node, member.generation);
             self.probe_watched(member, 1, now);
@@ -57,11 +54,7 @@ impl GossipMembership {
             return;
         }
         self.awaiting_response.remove(&member.node);
-        let seen = self.foca.iter_members().find(|seen| *seen.id() == member);
-        if let Some(incarnation) = seen.map(|seen| seen.incarnation()) {
-            self.apply(Update::new(member, incarnation, State::Suspect));
-            self.suspect(member, incarnation, now);
-        }
+        self.suspect(member, now);
         // The suspect should watch the next node in the order of IDs, but has probably failed. This node therefore
         // probes that next node, too.
         self.watch_next(now);
@@ -69,14 +62,15 @@ impl GossipMembership {
 
     pub(super) fn probe_answered(&mut self, node: NodeId) {
         self.awaiting_response.remove(&node);
+        self.probed.take_if(|probed| probed.node == node);
     }
 
     /// Suspects a member that has not responded. From now on, it is probed directly until it responds or is declared
     /// down.
-    pub(super) fn suspect(&mut self, member: GossipIdentity, incarnation: Incarnation, now: Monotonic) {
-        if self.roster.get(member.node).is_none_or(|known| known.id != member) {
-            return; // foca has probed an earlier generation
-        }
+    pub(super) fn suspect(&mut self, member: GossipIdentity, now: Monotonic) {
+        let seen = self.foca.iter_members().find(|seen| *seen.id() == member);
+        let Some(incarnation) = seen.map(|seen| seen.incarnation()) else { return };
+        self.apply(Update::new(member, incarnation, State::Suspect));
         self.health.probe_failed(member.node);
         let suspicion = (member.generation, incarnation);
         if self.suspicions.insert(member.node, suspicion) != Some(suspicion) {

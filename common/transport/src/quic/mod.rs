@@ -34,7 +34,9 @@ use aws_lc_rs::hmac;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use model::identity::NodeIdentity;
-use model::limits::{DATAGRAM_ARRIVALS_MAX, GOSSIP_DATAGRAM_BYTES_MAX, STREAM_ARRIVALS_MAX};
+use model::limits::{
+    CONNECTION_IDLE_TIME_MAX, DATAGRAM_ARRIVALS_MAX, GOSSIP_DATAGRAM_BYTES_MAX, STREAM_ARRIVALS_MAX,
+};
 use model::object::{ClusterId, NodeId};
 use model::random::{Random, SystemRandom};
 use model::time::Clock;
@@ -87,7 +89,7 @@ impl QuicSettings {
             listen,
             connect_wait: Duration::from_secs(1),
             suspect_silence: Duration::from_millis(300),
-            idle_time_max: Duration::from_secs(10),
+            idle_time_max: CONNECTION_IDLE_TIME_MAX,
         }
     }
 }

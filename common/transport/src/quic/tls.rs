@@ -54,6 +54,8 @@ const PROOF: &[u8] = b"swarm-proof/1";
 /// name.
 const NAME_SUFFIX: &str = ".swarm";
 
+/// How long a connection for bulk transfers can be idle. Without gossip on it, a failure of its peer is not noticed.
+const BULK_IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long the connection of a new node to a manager can be idle while the node waits for its certificate.
 const JOIN_CLIENT_IDLE: Duration = Duration::from_secs(30);
 /// Round-trip time that is assumed until it has been measured. If the first packet is lost, it is sent again after
@@ -129,15 +131,15 @@ impl TlsConfigs {
         let failed = |error: anyhow::Error| TlsError { node: identity.node, reason: format!("{error:#}") };
         let strict = ClientChainVerifier::or_anonymous(root_store(identity.roots()))
             .map_err(|error| failed(error.into()))?;
-        let client = |protocol| {
+        let client = |protocol, idle| {
             member_client(identity, protocol, clock.clone(), idle, key_lookup.clone()).map_err(failed)
         };
         Ok(Self {
             server: server(identity, clock.clone(), idle, strict.clone(), key_lookup.clone())
                 .map_err(failed)?,
-            control: client(CONTROL)?,
-            bulk: client(BULK)?,
-            proof: client(PROOF)?,
+            control: client(CONTROL, idle)?,
+            bulk: client(BULK, idle.min(BULK_IDLE_TIME_MAX))?,
+            proof: client(PROOF, idle)?,
             strict,
         })
     }
