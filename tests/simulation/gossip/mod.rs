@@ -403,17 +403,32 @@ fn dead_nodes_are_forgotten_after_an_hour() {
 }
 
 #[test]
-fn idle_cluster_sends_little() {
+fn idle_cluster_sends_little_and_makes_no_handshakes() {
+    const NODES: usize = 100;
+    const SECONDS: u64 = 60;
     seeds(1, |seed| {
-        let mut world = GossipWorld::converged(seed, 50);
+        let mut world = GossipWorld::converged(seed, NODES);
+        world.connections.leader = Some(LEADER);
+        world.with_membership(LEADER, |membership, now| membership.lead(now, 1));
         world.run(seconds(30));
-        let sent = world.network.sent;
-        let bytes = world.network.sent_bytes;
+        world.connections.handshakes = 0;
+        world.connections.wire_bytes = 0;
+        world.run(seconds(SECONDS));
+        let bytes = world.connections.wire_bytes / SECONDS / NODES as u64;
+        let connections =
+            (MANAGERS..NODES).map(|node| world.connections.count(node, world.now)).max().unwrap();
+        println!("{NODES} idle nodes: {bytes} bytes per second and node, at most {connections} connections");
+        assert_eq!(world.connections.handshakes, 0);
+        assert!(bytes <= 1_200 && connections <= 20, "{bytes} bytes, {connections} connections");
+    });
+}
+
+#[test]
+fn broken_links_cause_no_false_alarm() {
+    seeds(2, |seed| {
+        let mut world = GossipWorld::converged(seed, 30);
+        world.network.cut_links.extend((0..30).map(|node| (node, (node + 15) % 30)));
         world.run(seconds(60));
-        let per_node = |total: u64| total as f64 / 60.0 / 50.0;
-        let sent = per_node(world.network.sent - sent);
-        let bytes = per_node(world.network.sent_bytes - bytes);
-        println!("50 idle nodes: {sent:.1} datagrams and {bytes:.0} bytes per second and node");
-        assert!(sent <= 9.0 && bytes <= 900.0, "{sent} datagrams, {bytes} bytes");
+        assert_eq!(world.false_alarms().len(), 0);
     });
 }

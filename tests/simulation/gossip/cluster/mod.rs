@@ -1,5 +1,6 @@
 //! Simulated nodes with gossip, and the queue of future events.
 
+mod connections;
 pub mod network;
 
 use std::cmp::Reverse;
@@ -15,6 +16,7 @@ use model::random::{Random, SeededRandom};
 use model::time::Monotonic;
 use transport::Peer;
 
+use self::connections::SimulatedConnections;
 use self::network::SimulatedNetwork;
 
 /// Number of managers in every simulated cluster. The nodes with the lowest indexes are managers.
@@ -23,6 +25,7 @@ pub const MANAGERS: usize = 3;
 pub struct GossipWorld {
     pub now: Monotonic,
     pub network: SimulatedNetwork,
+    pub connections: SimulatedConnections,
     pub nodes: Vec<GossipWorldNode>,
     /// Events that nodes have reported, except for `Up` events, which are very frequent.
     pub log: Vec<ReportedGossipEvent>,
@@ -77,6 +80,7 @@ impl GossipWorld {
         Self {
             now: Monotonic(Duration::from_secs(1)),
             network: SimulatedNetwork::new(seed),
+            connections: SimulatedConnections::default(),
             nodes: Vec::new(),
             log: Vec::new(),
             stalls: None,
@@ -141,6 +145,7 @@ impl GossipWorld {
 
     /// Starts a node with the generation that is stored on its disk.
     pub fn start(&mut self, index: usize) {
+        self.connections.close_all(index);
         let seed = self.random.next_u64();
         let contacts = self.nodes.iter().filter(|node| node.manager);
         let contacts = contacts.map(|node| Peer { node: node.id, addr: node.addr }).collect();
@@ -347,7 +352,8 @@ impl GossipWorld {
                 continue;
             }
             if let Some(delay) = self.network.transmit(index, to, payload.len()) {
-                self.schedule(self.now.plus(delay), GossipWorldEvent::Deliver { from: index, to, payload });
+                let leaves_at = self.connections.send([index, to], payload.len(), 2 * delay, self.now);
+                self.schedule(leaves_at.plus(delay), GossipWorldEvent::Deliver { from: index, to, payload });
             }
         }
         while let Some(event) = membership.next_event() {
