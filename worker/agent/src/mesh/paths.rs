@@ -1,7 +1,7 @@
 //! Checks that this node can open new connections to other nodes, and that large packets arrive.
 //!
 //! Probes one node after the other, and the nodes that have failed a client or a probe. The number of probes therefore does
-//! not depend on the size of the cluster.
+//! not grow with the size of the cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +20,10 @@ use super::MeshState;
 const ROUND_PAUSE: Duration = Duration::from_secs(5);
 /// One node that has not failed is probed in this number of rounds.
 const ROUNDS_PER_TURN: u64 = 2;
+/// With more other nodes than this, one turn for each would take over a minute anyway, so only the failures of clients
+/// find a broken path in time. The turns are then rare, because a probe costs as much as a minute of gossip.
+const FEW_NODES_MAX: usize = 6;
+const ROUNDS_PER_RARE_TURN: u64 = 60;
 /// Time limit of each step of a probe.
 const STEP_WAIT: Duration = Duration::from_secs(3);
 
@@ -39,7 +43,8 @@ pub(super) async fn follow(inner: Arc<MeshState>) {
             due.extend(suspects.into_iter().flatten());
             due.retain(|node| others.contains_key(node));
             due.truncate(BROKEN_PATHS_MAX);
-            if round.is_multiple_of(ROUNDS_PER_TURN) {
+            let rounds = if others.len() <= FEW_NODES_MAX { ROUNDS_PER_TURN } else { ROUNDS_PER_RARE_TURN };
+            if round.is_multiple_of(rounds) {
                 turn = *others.keys().find(|node| **node > turn).unwrap_or(first);
                 due.push(turn);
             }
