@@ -145,8 +145,11 @@ prune() { on "$1" docker system prune --force; }
 start_foreign_writers() {
   for id in $(containers_with_data); do
     docker create --name "foreign-$id" --network none --stop-timeout 0 --volumes-from "$id" app sleep 9999
+    # The daemon must not start the next task between these two commands, because it cannot prevent a later writer.
+    on "$TARGET" pkill -STOP --oldest --full '^swarm daemon'
     docker kill "$id"
     docker start "foreign-$id"
+    on "$TARGET" pkill -CONT --oldest --full '^swarm daemon'
   done
 }
 
