@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use model::limits::STOP_GRACE_DEFAULT;
 use model::object::TaskId;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -17,6 +18,9 @@ use tokio::time::Instant;
 const MESH_QUIET_SHARE: u32 = 8;
 /// Minimum idle time of a quiet connection.
 const MESH_QUIET_MIN: Duration = Duration::from_millis(20);
+/// How long connections can delay the stop signal if no other task serves. All new clients wait meanwhile, and a single
+/// event stream would otherwise use a long grace period completely.
+const UNSERVED_DRAIN_TIME_MAX: Duration = STOP_GRACE_DEFAULT;
 
 /// The gates of the tasks on this node. A gate counts the open connections to its task, and rejects new ones once the
 /// task is about to stop. Clones share their state.
@@ -68,6 +72,7 @@ impl TaskGates {
     /// Rejects new connections to the task from now on. Open connections have `time` to finish. If the gate is already
     /// closed, its deadline does not change.
     pub fn close(&self, task: TaskId, time: Duration, has_substitute: bool) {
+        let time = if has_substitute { time } else { time.min(UNSERVED_DRAIN_TIME_MAX) };
         let drain = TaskDrain { ends: Instant::now() + time, has_substitute };
         self.lock()
             .entry(task)
@@ -179,6 +184,17 @@ mod tests {
         // A task without connections can stop immediately.
         assert_eq!(gates.drain(TaskId(2), SECOND, true).await, 0);
         assert_eq!(started.elapsed(), 2 * SECOND);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_grace_period_only_applies_to_the_drain_if_another_task_serves() {
+        for (has_substitute, seconds) in [(true, 90), (false, 10)] {
+            let gates = TaskGates::default();
+            let _stream = gates.enter(TASK).unwrap();
+            let started = Instant::now();
+            gates.drain(TASK, 90 * SECOND, has_substitute).await;
+            assert_eq!(started.elapsed(), seconds * SECOND);
+        }
     }
 
     #[test]
