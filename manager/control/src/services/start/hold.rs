@@ -15,8 +15,11 @@ use store::Tables;
 use super::overlap;
 use crate::services::pass::{TaskNodeState, age, is_alive};
 
-/// How long a new task waits until the task that it replaces has stopped. After that, the new task starts anyway.
+/// How long a new task waits until the task that it replaces has stopped, in addition to the grace periods that the
+/// service sets. After that, the new task starts anyway.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(60);
+/// The connections, the pre-stop command and the exit of a task can each take one grace period.
+const GRACE_PERIODS_PER_STOP: u32 = 3;
 
 /// What a task waits for. `until` is the time at which the wait ends at the latest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,13 +70,18 @@ impl TaskHold {
         now: Timestamp,
     ) -> Option<Self> {
         let start_at = task.start_at.unwrap_or(now);
-        let until = start_at.plus(PREDECESSOR_WAIT);
         let others = || tables.tasks_of_slot(task.service, task.slot).filter(|other| other.id != task.id);
+        let stopping = || others().filter(|other| !other.should_run() && is_alive(tables, other));
+        let grace =
+            stopping().filter_map(|old| service.spec_at(old.spec)?.task.container.stop_grace_period).max();
+        let until = start_at
+            .plus(PREDECESSOR_WAIT)
+            .plus(grace.unwrap_or_default().saturating_mul(GRACE_PERIODS_PER_STOP));
         // A group member need not wait for a running predecessor, because its main task has already
         // waited for the old group.
         let main = task.main_task().and_then(|main| tables.tasks.get(main));
         let has_wanted = main.is_none() && others().any(|other| other.should_run());
-        let has_stopping = others().any(|other| !other.should_run() && is_alive(tables, other));
+        let has_stopping = stopping().next().is_some();
         if now < start_at {
             Some(Self::RestartDelay { until: start_at })
         } else if has_wanted && overlap::waits_for_stop(tables, service, task)
