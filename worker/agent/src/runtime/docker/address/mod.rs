@@ -90,6 +90,11 @@ impl ContainerAddresses {
             let _starting = starting;
             start.await
         };
+        let mut bridge_address = None;
+        let register = |address| {
+            bridge_address = Some(address);
+            register(address);
+        };
         let suspension = Suspension::prepare();
         let add = async {
             let mut attempt = 0;
@@ -102,7 +107,14 @@ impl ContainerAddresses {
                 }
             }
         };
-        tokio::join!(start, add).0
+        tokio::join!(start, add).0?;
+        // The members of a group mount the file that is now at this path, and that still has the bridge address.
+        if let (Some(IpAddr::V4(old)), Some(first)) = (bridge_address, self.addresses.first())
+            && let Err(error) = replace_host_address(&hosts, old, first.address, HostsPath::Keep)
+        {
+            warn!(container.id = self.container, %error, "could not change hosts file for group members");
+        }
+        Ok(())
     }
 
     async fn add(&self, process: &ContainerProcess, hosts: &Path, register: impl FnOnce(IpAddr)) {
@@ -126,7 +138,7 @@ impl ContainerAddresses {
             process.run(&["ip", "-batch", "-"], &commands).await?;
             // Retry until the address in the hosts file is replaced, because the engine may still be writing that file.
             let replace = async {
-                while !replace_host_address(hosts, link.address, first.address)? {
+                while !replace_host_address(hosts, link.address, first.address, HostsPath::Detach)? {
                     tokio::time::sleep(START_POLL_PERIOD).await;
                 }
                 Ok(())
@@ -170,9 +182,18 @@ async fn engine_folder(engine: &EngineClient) -> Result<&PathBuf, RunError> {
     engine.folder.get_or_try_init(query).await
 }
 
+/// What happens to the path of a hosts file when the file is changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HostsPath {
+    /// The path gets a copy of the old file. Since version 26, the engine writes to the path again just before the first
+    /// command, which must not change the mounted file.
+    Detach,
+    Keep,
+}
+
 /// Changes the address of the container's hostname. Writes in place, because the file is mounted into the container.
 /// Returns `false` if the file has no entry for the container yet.
-fn replace_host_address(hosts: &Path, old: Ipv4Addr, new: Ipv4Addr) -> io::Result<bool> {
+fn replace_host_address(hosts: &Path, old: Ipv4Addr, new: Ipv4Addr, path: HostsPath) -> io::Result<bool> {
     let file = match File::options().read(true).write(true).open(hosts) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true), // the user has mounted another file
         file => file?,
@@ -186,11 +207,11 @@ fn replace_host_address(hosts: &Path, old: Ipv4Addr, new: Ipv4Addr) -> io::Resul
     if !text.contains(&old) {
         return Ok(text.contains(&new));
     }
-    // Since version 26, the engine writes to this path again just before the first command. Put a copy at the path, so that
-    // the mounted file keeps the new address.
-    let copy = hosts.with_extension("copy");
-    std::fs::copy(hosts, &copy)?;
-    std::fs::rename(copy, hosts)?;
+    if path == HostsPath::Detach {
+        let copy = hosts.with_extension("copy");
+        std::fs::copy(hosts, &copy)?;
+        std::fs::rename(copy, hosts)?;
+    }
     let text = text.replace(&old, &new);
     file.write_all_at(text.as_bytes(), 0)?;
     file.set_len(text.len() as u64).map(|()| true)
@@ -204,15 +225,18 @@ mod tests {
     fn mounted_hosts_file_keeps_the_cluster_address_if_the_engine_writes_again() {
         let folder = tempfile::tempdir().unwrap();
         let (hosts, mounted) = (folder.path().join("hosts"), folder.path().join("mounted"));
-        let replace = || replace_host_address(&hosts, [172, 18, 0, 20].into(), [10, 0, 0, 3].into()).unwrap();
+        let replace =
+            |path| replace_host_address(&hosts, [172, 18, 0, 20].into(), [10, 0, 0, 3].into(), path).unwrap();
         std::fs::write(&hosts, "127.0.0.1\tlocalhost\n").unwrap();
         std::fs::hard_link(&hosts, &mounted).unwrap();
-        assert!(!replace(), "the engine has not written the entry yet");
+        assert!(!replace(HostsPath::Detach), "the engine has not written the entry yet");
 
         let of_engine = "127.0.0.1\tlocalhost\n172.18.0.20\tweb\n";
         std::fs::write(&hosts, of_engine).unwrap();
-        assert!(replace());
+        assert!(replace(HostsPath::Detach));
         std::fs::write(&hosts, of_engine).unwrap();
         assert_eq!(std::fs::read_to_string(mounted).unwrap(), "127.0.0.1\tlocalhost\n10.0.0.3\tweb\n");
+        assert!(replace(HostsPath::Keep));
+        assert!(std::fs::read_to_string(&hosts).unwrap().contains("10.0.0.3"), "members mount this file");
     }
 }
