@@ -91,6 +91,11 @@ impl LocalHealth {
         }
     }
 
+    /// Returns `true` if so many members have not responded since the last message that this node is probably cut off.
+    pub fn is_isolated(&self) -> bool {
+        self.unanswered.len() == FACTOR_MAX as usize
+    }
+
     /// Returns how long a suspicion lasts at the moment. It lasts longer than `suspicion`, the normal duration, if this
     /// node itself is slow or gets no responses.
     pub fn suspicion_time(&self, suspicion: Duration, now: Monotonic) -> Duration {

@@ -28,7 +28,7 @@ pub struct GossipNode {
 pub enum GossipEvent {
     /// A node that was not known before is active.
     Up(GossipNode),
-    /// A node that was down or had left is active again, always with a higher generation.
+    /// A node that was down or had left is active again.
     Rejoined(GossipNode),
     /// An active node has a new generation, address or role.
     Changed {

@@ -210,10 +210,29 @@ fn partitions_merge_after_healing() {
 }
 
 #[test]
+fn return_of_an_isolated_node_makes_no_other_node_rejoin() {
+    seeds(2, |seed| {
+        for length in [4, 30] {
+            let mut world = GossipWorld::converged(seed, 50);
+            let generations =
+                |world: &GossipWorld| Vec::from_iter(world.nodes[..49].iter().map(|node| node.generation));
+            let before = generations(&world);
+            world.network.cut([49]);
+            world.run(seconds(length));
+            world.network.heal();
+            world.settle(seconds(5)).expect("the node must return");
+            assert_eq!(generations(&world), before, "after {length} s");
+        }
+    });
+}
+
+#[test]
 fn leaving_node_is_not_declared_dead() {
     seeds(3, |seed| {
         for count in [2, 3, 50] {
             let mut world = GossipWorld::converged(seed, count);
+            // Until the updates about the start have spread, packets have no room for a leave message.
+            world.run(seconds(2));
             world.network.loss_percent = 1.0;
             let leaving = count - 1;
             let node = world.nodes[leaving].id;

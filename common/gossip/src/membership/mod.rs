@@ -112,6 +112,8 @@ pub struct GossipMembership {
     gossip_messages: usize,
     /// Members that this node itself suspects, with their generation and incarnation.
     suspicions: BTreeMap<NodeId, (u64, Incarnation)>,
+    /// Members that this node has declared down while it was isolated.
+    isolated_verdicts: Vec<GossipIdentity>,
     leading: Option<u64>,
     push: FactPush,
     join_period: Duration,
@@ -177,6 +179,7 @@ impl GossipMembership {
             probes: 0,
             gossip_messages: 0,
             suspicions: BTreeMap::new(),
+            isolated_verdicts: Vec::new(),
             leading: None,
             push: FactPush::default(),
             join_period: JOIN_PERIOD_MIN,
@@ -229,6 +232,9 @@ impl GossipMembership {
         }
         self.note_context(now, source, Some(from));
         self.current_sender = Some(header.src);
+        if self.health.is_isolated() {
+            self.withdraw_isolated_verdicts();
+        }
         match self.foca.handle_data(packet, &mut self.outbox) {
             Ok(()) => {
                 self.health.message_received();

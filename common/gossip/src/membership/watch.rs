@@ -4,7 +4,7 @@
 //! every node is therefore probed at least once. With the probes of partners alone (`probe`), a failed node can remain
 //! undetected for seconds.
 
-use foca::{Incarnation, Member as Update, Message, State};
+use foca::{Incarnation, Member as Update, Message, State, Timer};
 use model::object::NodeId;
 use model::time::Monotonic;
 
@@ -16,6 +16,9 @@ use crate::identity::GossipIdentity;
 const WATCH_PROBES_MAX: u32 = 3;
 /// Number of direct probes that a suspect receives before it is declared down.
 const SUSPECT_PROBES: u32 = 6;
+/// Maximum number of silent members that this node watches at the same time. Each one causes attempts to connect, which
+/// would further slow down an overloaded node.
+const SILENT_MEMBERS_MAX: usize = 16;
 
 impl GossipMembership {
     pub(super) fn watch(&mut self, now: Monotonic) {
@@ -28,6 +31,9 @@ impl GossipMembership {
 
     /// Probes the next active node in the order of IDs. Skips nodes that are suspected or are being probed.
     fn watch_next(&mut self, now: Monotonic) {
+        if self.suspicions.len() + self.awaiting_response.len() >= SILENT_MEMBERS_MAX {
+            return;
+        }
         let me = self.me().node;
         let free = |id: &GossipIdentity| {
             !self.suspicions.contains_key(&id.node) && !self.awaiting_response.contains_key(&id.node)
@@ -113,10 +119,27 @@ impl GossipMembership {
         }
         self.suspicions.remove(&member.node);
         let down = Update::new(member, incarnation, State::Down);
+        if self.health.is_isolated() {
+            self.isolated_verdicts.push(member);
+            return self.count_errors(|membership| {
+                membership.foca.apply_many([down].into_iter(), false, &mut membership.outbox)
+            });
+        }
         self.apply(down.clone());
         self.notify_managers(&down);
         // Informs the member that it was declared down. If it is still alive, it rejoins with a new generation.
         self.send_packet(member, Message::TurnUndead, &[], &[]);
+    }
+
+    /// Lets the members return with their current generation. Otherwise, all nodes of the cluster would have to rejoin
+    /// because one node was cut off.
+    pub(super) fn withdraw_isolated_verdicts(&mut self) {
+        self.suspicions.clear();
+        for member in std::mem::take(&mut self.isolated_verdicts) {
+            self.count_errors(|membership| {
+                membership.foca.handle_timer(Timer::RemoveDown(member), &mut membership.outbox)
+            });
+        }
     }
 
     fn still_suspect(&mut self, member: &GossipIdentity, incarnation: Incarnation) -> bool {
