@@ -138,7 +138,15 @@ impl ExaminedTask {
     /// task can serve any client.
     fn port_symptom(&self, ports: &ExpectedPorts) -> Option<TaskSymptom> {
         let closed = || ports.all().filter(|port| !self.open.contains(port));
-        let first = closed().next()?;
+        let Some(first) = closed().next() else {
+            let serves_nobody = self.opened.is_empty() && self.opened_udp.is_empty();
+            return ports
+                .published_udp
+                .first()
+                .filter(|_| serves_nobody)
+                .copied()
+                .map(TaskSymptom::PortUnopened);
+        };
         let opened = BTreeSet::from_iter(ports.all().filter(|port| self.opened.contains(port)));
         if let Some(port) = closed().find(|port| opened.contains(port)) {
             Some(TaskSymptom::PortClosed(port))
@@ -224,6 +232,15 @@ mod tests {
         assert_eq!(examine("127.0.0.1:53"), Some(TaskSymptom::PortUnopened(53)));
         assert_eq!(examine("0.0.0.0:53"), None);
         assert_eq!(examine("0.0.0.0:99"), Some(TaskSymptom::PortClosed(53)));
+    }
+
+    #[test]
+    fn task_with_only_udp_ports_must_open_a_port() {
+        let ports = ExpectedPorts { published_udp: vec![53, 54], ..ExpectedPorts::default() };
+        let mut task = ExaminedTask::default();
+        assert_eq!(task.port_symptom(&ports), Some(TaskSymptom::PortUnopened(53)));
+        task.opened_udp.insert(54);
+        assert_eq!(task.port_symptom(&ports), None);
     }
 
     #[test]
