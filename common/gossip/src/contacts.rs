@@ -114,18 +114,6 @@ impl Contacts {
             || self.others.iter().any(|other| !roster.is_active(other.node))
     }
 
-    /// Returns the member with which to compare the member list. In about half of the calls, this is `manager`, because
-    /// only managers send the list of removed nodes.
-    pub fn pick_compare_target(
-        &mut self,
-        manager: Option<GossipIdentity>,
-        partners: &[GossipIdentity],
-        rng: &mut StdRng,
-    ) -> Option<GossipIdentity> {
-        self.turn += 1;
-        manager.filter(|_| self.turn.is_multiple_of(2)).or_else(|| partners.choose(rng).copied())
-    }
-
     fn absent<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = Peer> + 'a {
         self.known.values().copied().filter(|peer| !roster.is_active(peer.node))
     }

@@ -12,6 +12,7 @@ mod health;
 mod identity;
 mod membership;
 mod outbox;
+mod pace;
 mod packet;
 mod partners;
 mod presets;

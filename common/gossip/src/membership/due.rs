@@ -5,6 +5,7 @@ use std::time::Duration;
 use foca::{Incarnation, Message, State, Timer};
 use model::object::NodeId;
 use model::time::Monotonic;
+use rand::seq::IndexedRandom;
 
 use super::{FactPush, GossipMembership, MembershipPhase};
 use crate::contacts::fraction;
@@ -108,7 +109,12 @@ impl GossipMembership {
     }
 
     pub(super) fn arm(&mut self, task: PeriodicTask, after: Duration, now: Monotonic) {
-        let at = self.health.awake(now).plus(after);
+        let pause = match task {
+            PeriodicTask::Gossip => self.gossip_pace.pause(now),
+            PeriodicTask::Compare => self.compare_pace.pause(now),
+            _ => Duration::ZERO,
+        };
+        let at = self.health.awake(now).plus(after.max(pause));
         let armed = &mut self.periodic_deadlines[task as usize];
         if armed.is_none_or(|armed_at| at < armed_at) {
             *armed = Some(at);
@@ -145,6 +151,7 @@ impl GossipMembership {
         }
         if self.has_news_to_spread(now) {
             self.count_errors(|membership| membership.foca.gossip(&mut membership.outbox));
+            self.gossip_pace.record(now);
             self.arm(PeriodicTask::Gossip, self.preset.gossip_period, now);
         }
     }
@@ -174,9 +181,8 @@ impl GossipMembership {
         if !self.connected {
             return;
         }
-        let manager = self.some_managers().first().copied();
-        let partners = self.roster.partners(self.me().node);
-        if let Some(target) = self.contacts.pick_compare_target(manager, &partners, &mut self.rng) {
+        self.compare_pace.record(now);
+        if let Some(target) = self.compare_target(now) {
             let compare = Fact::Compare(self.digest());
             self.send_packet(target, Message::Broadcast, &[], &[compare.encode()]);
         }
@@ -188,6 +194,16 @@ impl GossipMembership {
         }
         let jitter = 0.75 + fraction(&mut self.rng) / 2.0;
         self.arm(PeriodicTask::Compare, self.compare_period.mul_f64(jitter), now);
+    }
+
+    fn compare_target(&mut self, now: Monotonic) -> Option<GossipIdentity> {
+        if now >= self.manager_compare_at
+            && let Some(manager) = self.some_managers().first()
+        {
+            self.manager_compare_at = now.plus(self.preset.compare_period * 3 / 2);
+            return Some(*manager);
+        }
+        self.roster.partners(self.me().node).choose(&mut self.rng).copied()
     }
 
     fn announce(&mut self, target: GossipIdentity) {

@@ -41,6 +41,7 @@ use super::facts::{Fact, FactSource, LeaderHint, RemovedNode, SharedFactBook};
 use super::health::LocalHealth;
 use super::identity::GossipIdentity;
 use super::outbox::FocaOutbox;
+use super::pace::Pace;
 use super::packet::{self, PacketCodec};
 use super::presets::{GossipPreset, transmissions};
 use super::roster::{GossipEvent, GossipNode, Roster};
@@ -50,6 +51,12 @@ use due::{COMPARE_PERIOD_MIN, GOODBYE_ROUNDS, JOIN_PERIOD_MIN, MembershipTimer, 
 
 /// Minimum size of an encoded member in bytes, to estimate how many members a packet can contain.
 const MEMBER_BYTES_MIN: usize = 8;
+/// Number of gossip rounds at full speed, which suffices for some failures in a row, and the pause between further rounds.
+const GOSSIP_BURST: u32 = 24;
+const SLOW_GOSSIP_PERIOD: Duration = Duration::from_secs(1);
+/// The same for comparisons of the member list.
+const COMPARE_BURST: u32 = 10;
+const SLOW_COMPARE_PERIOD: Duration = Duration::from_secs(3);
 
 /// Options with which a node starts to take part in gossip.
 #[derive(Clone, Debug)]
@@ -119,6 +126,10 @@ pub struct GossipMembership {
     join_period: Duration,
     compare_period: Duration,
     members_at_compare: usize,
+    /// Time after which the next comparison is with a manager, because only managers send the list of removed nodes.
+    manager_compare_at: Monotonic,
+    gossip_pace: Pace,
+    compare_pace: Pace,
     transmissions: NonZeroU8,
     spread_facts_until: Monotonic,
     /// Rate limit for sending member lists: each sent packet moves this time forward by `LIST_PACKET_COST`. This node
@@ -185,6 +196,9 @@ impl GossipMembership {
             join_period: JOIN_PERIOD_MIN,
             compare_period: COMPARE_PERIOD_MIN,
             members_at_compare: 0,
+            manager_compare_at: now,
+            gossip_pace: Pace::new(GOSSIP_BURST, SLOW_GOSSIP_PERIOD),
+            compare_pace: Pace::new(COMPARE_BURST, SLOW_COMPARE_PERIOD),
             transmissions: transmissions(1, 0),
             spread_facts_until: now,
             lists_paid_until: now,
