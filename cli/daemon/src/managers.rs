@@ -1,6 +1,9 @@
-//! Selects the managers that this node contacts when it does not know the leader.
+//! Selects the managers that this node contacts when it does not know the leader, and how often.
+
+use std::time::Duration;
 
 use gossip::GossipNode;
+use model::object::NodeId;
 use model::random::Random;
 use transport::Peer;
 
@@ -8,6 +11,21 @@ use transport::Peer;
 /// leader, it also contacts other nodes that claim to be managers in gossip, but at most this number, because such
 /// claims can be false.
 const CLAIMED_MANAGERS_TRIED_MAX: usize = 3;
+/// Number of nodes whose attempts to connect cannot overload a manager.
+const HARMLESS_NODES_MAX: usize = 10;
+/// Each further node extends the pause between two attempts by this time.
+const RETRY_PAUSE_PER_NODE: Duration = Duration::from_millis(50);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// Returns the pause after a failed attempt to reach `manager`. If gossip reports the manager as failed, all nodes try to
+/// reach it. The manager may only be overloaded, and their handshakes would keep it so.
+pub fn retry_pause(manager: NodeId, members: &[GossipNode]) -> Duration {
+    let active = || members.iter().filter(|member| member.state.is_active());
+    if active().any(|member| member.id.node == manager) {
+        return Duration::ZERO;
+    }
+    (RETRY_PAUSE_PER_NODE * active().skip(HARMLESS_NODES_MAX).count() as u32).min(RETRY_PAUSE_MAX)
+}
 
 /// Returns the addresses of managers to try, the most reliable first.
 ///
@@ -42,7 +60,6 @@ mod tests {
     use super::*;
     use gossip::GossipIdentity;
     use model::member_state::MemberState;
-    use model::object::NodeId;
     use model::random::SeededRandom;
     use model::time::Monotonic;
 
@@ -68,5 +85,15 @@ mod tests {
         assert_eq!(peers.len(), 4 + CLAIMED_MANAGERS_TRIED_MAX);
         assert!(peers[4..].iter().all(|peer| peer.node.0 >= 100));
         assert_eq!(managers_to_try(&[], &members[..3], &mut SeededRandom::new(1, "managers")), [peer(2, 22)]);
+    }
+
+    #[test]
+    fn only_large_clusters_pause_after_a_failed_manager() {
+        use MemberState::{Alive, Down};
+        for (workers, state, seconds) in [(10, Down, 0), (110, Alive, 0), (110, Down, 5), (250, Down, 10)] {
+            let mut members = vec![member(0, 0, true, state)];
+            members.extend((1..=workers).map(|node| member(node, node, false, Alive)));
+            assert_eq!(retry_pause(NodeId(0), &members), Duration::from_secs(seconds), "{workers} {state:?}");
+        }
     }
 }

@@ -50,7 +50,7 @@ use self::storage::LocalStorage;
 use super::describe::Describer;
 use super::disk_space;
 use super::images::{image_fetcher, image_nodes};
-use super::managers::managers_to_try;
+use super::managers::{managers_to_try, retry_pause};
 use super::mesh::{MeshParts, TrafficStarter};
 use super::program::InstalledProgram;
 use super::reboot::{self, MachineBoot};
@@ -269,11 +269,13 @@ impl RunningNode {
         running.describe();
         let known = Arc::downgrade(&running);
         let (load, load_reader) = watch::channel(None);
+        let gossip = running.gossip.clone();
         let session = LeaderSession {
             open: running.opener(),
             announcement: about_reader,
             leader: leader_peers(&running.gossip, tasks),
             managers: Arc::new(move || known.upgrade().map(|running| running.managers()).unwrap_or_default()),
+            retry_pause: Box::new(move |manager| retry_pause(manager, &gossip.members())),
             state: session_state,
             goodbye: goodbye_reader,
             agent,

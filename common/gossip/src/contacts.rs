@@ -100,7 +100,10 @@ impl Contacts {
         };
         let down: Vec<GossipIdentity> =
             roster.all().filter(|member| worth_a_call(member)).map(|member| member.id).collect();
-        let absent = self.absent(roster).filter(|_| patient_turn).map(|peer| self.latest(peer, roster));
+        // All active nodes miss the same managers.
+        let calls_managers =
+            patient_turn && fraction(rng) * (roster.active().count() as f64) < CALLERS_WANTED as f64;
+        let absent = self.absent(roster).filter(|_| calls_managers).map(|peer| self.latest(peer, roster));
         let everybody = roster.all().count();
         let wanted = (down.len() * CALLERS_WANTED) as f64 / everybody.max(1) as f64;
         let called = (fraction(rng) < wanted).then(|| down.choose(&mut *rng).copied()).flatten();

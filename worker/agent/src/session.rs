@@ -82,6 +82,8 @@ pub struct LeaderSession {
     pub leader: watch::Receiver<Option<Peer>>,
     /// Returns the known managers. The session tries them in turn if the leader is unknown or cannot be reached.
     pub managers: Arc<dyn Fn() -> Vec<Peer> + Send + Sync>,
+    /// Returns the minimum average pause after an attempt that has not reached this manager.
+    pub retry_pause: Box<dyn Fn(NodeId) -> Duration + Send + Sync>,
     pub state: watch::Sender<SessionState>,
     /// Set to end the session. The value tells the leader why the node disconnects.
     pub goodbye: watch::Receiver<Option<GoodbyeReason>>,
@@ -135,7 +137,8 @@ impl LeaderSession {
                 None => SessionEnd::Lost("no manager is known".into()),
             };
             let was_established = self.state.send_if_modified(|state| state.leader.take().is_some());
-            skips_leader = leader.is_some() && !was_established && matches!(end, SessionEnd::Lost(_));
+            let has_failed = !was_established && matches!(end, SessionEnd::Lost(_));
+            skips_leader = leader.is_some() && has_failed;
             match end {
                 SessionEnd::Goodbye => return,
                 SessionEnd::Removed => {
@@ -151,14 +154,15 @@ impl LeaderSession {
                 SessionEnd::Redirected(leader) => hint = leader,
                 SessionEnd::Lost(reason) => debug!(manager = ?target, reason, "session lost"),
             }
-            self.wait(&mut backoff).await;
+            let pause_min = target.filter(|_| has_failed).map(|target| (self.retry_pause)(target.node));
+            self.wait(backoff.next_pause().max(pause_min.unwrap_or_default())).await;
         }
     }
 
-    /// Waits before the next attempt. The pause grows with each attempt and is randomized, so that nodes do not
+    /// Waits before the next attempt. The pause is randomized, so that nodes do not
     /// reconnect at the same time. A change of the leader ends the pause early.
-    async fn wait(&mut self, backoff: &mut Backoff) {
-        let uneven = backoff.next_pause().mul_f64(0.5 + self.random.fraction());
+    async fn wait(&mut self, pause: Duration) {
+        let uneven = pause.mul_f64(0.5 + self.random.fraction());
         tokio::select! {
             () = tokio::time::sleep(uneven) => {}
             _ = self.leader.changed() => {}

@@ -47,6 +47,7 @@ impl SimulatedManager {
             announcement: about_reader,
             leader: leader_reader,
             managers: Arc::new(move || vec![peer]),
+            retry_pause: Box::new(|_| Duration::ZERO),
             state: watch::Sender::default(),
             goodbye: goodbye_reader,
             agent: world.agent.clone(),
