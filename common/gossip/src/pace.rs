@@ -22,7 +22,8 @@ impl Pace {
     }
 
     pub fn record(&mut self, now: Monotonic) {
-        self.used_until = self.used_until.max(now).plus(self.period);
+        // An action that has ignored its pause must not extend later pauses.
+        self.used_until = self.used_until.max(now).plus(self.period).min(now.plus(self.period * self.burst));
     }
 
     /// Returns how long the next action must wait.

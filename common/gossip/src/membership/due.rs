@@ -110,6 +110,7 @@ impl GossipMembership {
 
     pub(super) fn arm(&mut self, task: PeriodicTask, after: Duration, now: Monotonic) {
         let pause = match task {
+            _ if now >= self.growing_until => Duration::ZERO,
             PeriodicTask::Gossip => self.gossip_pace.pause(now),
             PeriodicTask::Compare => self.compare_pace.pause(now),
             _ => Duration::ZERO,

@@ -51,7 +51,7 @@ use due::{COMPARE_PERIOD_MIN, GOODBYE_ROUNDS, JOIN_PERIOD_MIN, MembershipTimer, 
 
 /// Minimum size of an encoded member in bytes, to estimate how many members a packet can contain.
 const MEMBER_BYTES_MIN: usize = 8;
-/// Number of gossip rounds at full speed, which suffices for some failures in a row, and the pause between further rounds.
+/// Number of gossip rounds at full speed while the cluster grows, and the pause between further rounds.
 const GOSSIP_BURST: u32 = 24;
 const SLOW_GOSSIP_PERIOD: Duration = Duration::from_secs(1);
 /// The same for comparisons of the member list.
@@ -128,6 +128,9 @@ pub struct GossipMembership {
     members_at_compare: usize,
     /// Time after which the next comparison is with a manager, because only managers send the list of removed nodes.
     manager_compare_at: Monotonic,
+    /// The two paces only apply until this time, shortly after the last new member. At other times, frequent updates are
+    /// suspicions and refutations, whose delay would let running nodes be declared down.
+    growing_until: Monotonic,
     gossip_pace: Pace,
     compare_pace: Pace,
     transmissions: NonZeroU8,
@@ -197,6 +200,7 @@ impl GossipMembership {
             compare_period: COMPARE_PERIOD_MIN,
             members_at_compare: 0,
             manager_compare_at: now,
+            growing_until: now,
             gossip_pace: Pace::new(GOSSIP_BURST, SLOW_GOSSIP_PERIOD),
             compare_pace: Pace::new(COMPARE_BURST, SLOW_COMPARE_PERIOD),
             transmissions: transmissions(1, 0),

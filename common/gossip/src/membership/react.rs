@@ -16,6 +16,8 @@ use crate::roster::GossipEvent;
 /// Number of gossip periods in which this node sends additional packets to spread a new leave message. Afterwards, the
 /// message is only added to packets that are sent for another reason.
 const SPREAD_PERIODS: u32 = 8;
+/// Time without a new member after which the cluster no longer counts as growing.
+const GROWTH_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 impl GossipMembership {
     /// Processes all notifications, facts and timers that resulted from the last call to foca.
@@ -120,6 +122,9 @@ impl GossipMembership {
                 if left || denied {
                     self.apply(Update::down(id)); // outdated report about a node that has left or was removed
                     return;
+                }
+                if self.roster.get(id.node).is_none() {
+                    self.growing_until = now.plus(GROWTH_PAUSE_MAX);
                 }
                 self.roster.up(id, now);
                 self.compare_soon(COMPARE_PERIOD_MIN, now);
