@@ -33,7 +33,7 @@ pub(super) const JOIN_PERIOD_MIN: Duration = Duration::from_millis(200);
 pub(super) enum MembershipTimer {
     /// A member has been down for so long that it is removed from the list.
     Forget(GossipIdentity),
-    /// A partner has not responded to a direct probe in time.
+    /// A partner or a suspect has not responded to a direct probe in time.
     ProbeTimeout(GossipIdentity),
     /// The suspicion time of a member is over. If the health of this node itself is poor, the suspicion continues.
     SuspicionTimeout {

@@ -259,7 +259,8 @@ impl GossipMembership {
                 match header.message {
                     Message::Ack(_) => self.probe_answered(from),
                     Message::ForwardedAck { origin, .. } => {
-                        _ = self.probed.take_if(|probed| *probed == origin)
+                        self.probed.take_if(|probed| *probed == origin);
+                        self.suspicions.remove(&origin.node);
                     }
                     _ => {}
                 }
@@ -305,7 +306,9 @@ impl GossipMembership {
             MembershipTimer::WatchTimeout { member, .. } => {
                 awaiting_response.get(&member.node) != Some(&member.generation)
             }
-            MembershipTimer::ProbeTimeout(member) => self.probed != Some(*member),
+            MembershipTimer::ProbeTimeout(member) => {
+                self.probed != Some(*member) && !self.suspicions.contains_key(&member.node)
+            }
             MembershipTimer::Periodic(task, at) => periodic_deadlines[*task as usize] != Some(*at),
             _ => false,
         });

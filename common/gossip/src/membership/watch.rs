@@ -83,6 +83,8 @@ impl GossipMembership {
             let raised = self.health.awake(now);
             let verdict = MembershipTimer::SuspicionTimeout { raised, member, incarnation };
             self.timers.set(raised.plus(self.preset.suspicion), verdict);
+            // If only the link to the member is broken, its refutation may not arrive in time over several partners.
+            self.timers.set(raised.plus(self.preset.probe_timeout), MembershipTimer::ProbeTimeout(member));
             // The leader then also probes the member over their session, and combines both results.
             self.notify_managers(&Update::new(member, incarnation, State::Suspect));
             self.probe_suspect(member, incarnation, now);
