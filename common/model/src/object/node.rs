@@ -273,6 +273,8 @@ pub enum NodeProblemKind {
     UncheckedConnect,
     /// The traffic process drops connections, requests or datagrams, because one of its limits is exhausted.
     TrafficLimit,
+    /// A firewall of the node blocks the connections from the node to its containers.
+    ClosedOutput,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

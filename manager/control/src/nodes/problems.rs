@@ -231,7 +231,9 @@ fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Prob
             NodeProblemKind::TrafficLimit => ("limit-exhausted", ProblemSeverity::Warning),
             NodeProblemKind::Mesh if !uses_networks(tables, node) => return None,
             NodeProblemKind::Mesh => ("mesh-failing", ProblemSeverity::Error),
-            NodeProblemKind::Traffic => ("mesh-failing", ProblemSeverity::Error),
+            NodeProblemKind::Traffic | NodeProblemKind::ClosedOutput => {
+                ("mesh-failing", ProblemSeverity::Error)
+            }
             NodeProblemKind::MeshFallback => ("tcp-blocked", ProblemSeverity::Warning),
             NodeProblemKind::Engine => ("engine-down", ProblemSeverity::Error),
             NodeProblemKind::NetworkPrograms => ("package-missing", ProblemSeverity::Warning),

@@ -59,10 +59,12 @@ fn has_own_rule(node: &DockerTestNode) -> bool {
         .is_ok_and(|output| output.status.success())
 }
 
-/// Returns `true` if the chain in which ufw drops packets has a rule that accepts connections to the mesh.
+/// Returns `true` if the chains in which ufw drops packets accept the connections from and to the mesh.
 fn passes_firewall(interface: &str) -> bool {
-    let rules = Command::new("iptables").args(["--wait", "--list-rules", "INPUT"]).output().unwrap().stdout;
-    String::from_utf8_lossy(&rules).contains(&format!("-i {interface} -m conntrack --ctstate DNAT -j ACCEPT"))
+    let rules = Command::new("iptables").args(["--wait", "--list-rules"]).output().unwrap().stdout;
+    let rules = String::from_utf8_lossy(&rules);
+    rules.contains(&format!("INPUT -i {interface} -m conntrack --ctstate DNAT -j ACCEPT"))
+        && rules.contains(&format!("OUTPUT -o {interface} -j ACCEPT"))
 }
 
 fn accept(action: &str, packets: &[String]) -> bool {

@@ -1,11 +1,12 @@
 //! Finds out with real packets whether a firewall of this node blocks published ports or the tasks, whichever program
 //! manages it.
 //!
-//! - `ports`: sends packets to the published ports from outside. `tasks`: sends a DNS query from a container.
-//! - `trace`: records how far a packet gets. `restrictions`: finds the ports with an allow-list or a rate limit.
+//! - `ports`: sends packets to the published ports from outside. `tasks`: sends packets between the node and its containers.
+//! - `packets`: creates the packets. `trace`: records how far a packet gets. `restrictions`: finds the ports with an allow-list or a rate limit.
 //!
 //! Not here: the rule that lets tasks pass (`runtime::docker::isolation`). Published ports follow the firewall.
 
+mod packets;
 mod ports;
 mod restrictions;
 mod tasks;
@@ -13,7 +14,7 @@ mod trace;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddrV4};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ use tracing::debug;
 use traffic::orders::ListenerId;
 use traffic::table::PublishedPort;
 
-use self::ports::PortProbe;
+use self::ports::{BlockedPacket, ClosedPorts, PortProbe};
 use super::MeshState;
 use super::listeners::ListenerFiles;
 use crate::machine::Bridge;
@@ -51,10 +52,13 @@ pub(super) async fn follow(inner: Arc<MeshState>, address: IpAddr, bridge: watch
         published.retain(|port| port.protocol != PortProtocol::Sctp);
         let closed = closed_ports(&inner, &mut probe, address, &published).await.unwrap_or_else(|error| {
             debug!(error = format!("{error:#}"), "could not check the firewall for published ports");
-            Vec::new()
+            ClosedPorts::new()
         });
         let firewall = KnownFirewall::detect();
-        let mut problems: Vec<_> = closed.into_iter().map(|port| firewall.closed_port(port)).collect();
+        let mut problems: Vec<_> =
+            closed.into_iter().map(|(port, packet)| firewall.closed_port(port, packet)).collect();
+        let unreachable = tasks::find_unreachable(&tasks::container_ports(&inner));
+        problems.splice(..0, unreachable.map(|port| firewall.unreachable_container(port)));
         let bridge = bridge.borrow().clone();
         if let Some(bridge) = bridge
             && tasks::are_blocked(&inner, &bridge).await
@@ -87,10 +91,10 @@ async fn closed_ports(
     probe: &mut Option<PortProbe>,
     address: IpAddr,
     published: &BTreeSet<PublishedPort>,
-) -> anyhow::Result<Vec<PublishedPort>> {
+) -> anyhow::Result<ClosedPorts> {
     let kept = probe.take();
     if published.is_empty() {
-        return Ok(Vec::new());
+        return Ok(ClosedPorts::new());
     }
     let mut open = match kept {
         Some(open) => open,
@@ -127,8 +131,33 @@ impl KnownFirewall {
         }
     }
 
-    fn closed_port(self, PublishedPort { protocol, port, .. }: PublishedPort) -> NodeProblem {
+    fn unreachable_container(self, port: SocketAddrV4) -> NodeProblem {
+        // The text names a range, because each new container has another address.
+        let [first, second, ..] = port.ip().octets();
+        let range = format!("{first}.{second}.0.0/16");
         let remedy = match self {
+            Self::Ufw => format!("Permit them there with `ufw allow out to {range}`"),
+            Self::Firewalld | Self::Other => {
+                format!("Find the rule there with `nft list ruleset`, and permit all output to {range}")
+            }
+        };
+        let text = format!(
+            "the firewall of the node blocks its connections to containers, so their clients fail. {remedy}"
+        );
+        NodeProblem { kind: NodeProblemKind::ClosedOutput, text }
+    }
+
+    fn closed_port(
+        self,
+        PublishedPort { protocol, port, .. }: PublishedPort,
+        packet: BlockedPacket,
+    ) -> NodeProblem {
+        let remedy = match self {
+            _ if packet == BlockedPacket::Later => {
+                "Only the first packet passes. Find the rule there with `nft list ruleset`, and permit established \
+                 connections in both directions"
+                    .into()
+            }
             Self::Ufw => format!("Open it there with `ufw allow {port}/{protocol}`"),
             Self::Firewalld => {
                 format!(

@@ -1,12 +1,12 @@
 //! Sends packets to the published ports from a network namespace of its own, which the firewall treats like another
 //! machine. The packets seem to arrive on the interface of the default route, because many rules only apply to it.
 //!
-//! Not here: the rules that record how far each packet gets (`trace`).
+//! Not here: the packets (`packets`), and the rules that record how far each of them gets (`trace`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
-use std::os::fd::AsRawFd;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
 use model::object::NodeId;
@@ -19,18 +19,28 @@ use tracing::debug;
 use traffic::table::PublishedPort;
 
 use super::in_own_thread;
+use super::packets::{self, UNUSED_PORT};
 use super::restrictions::{self, FirewallRules};
-use super::trace::{self, PacketStage, PacketTrace};
+use super::trace::{self, PacketStage, PacketTrace, ResponsePath};
 use crate::machine::nft;
 use crate::machine::program;
 
 /// Time in which the kernel delivers the packets, including the ARP request before the first one.
 const DELIVERY_TIME: Duration = Duration::from_millis(200);
-/// No connection is accepted, so each attempt only has to send its first packet.
-const CONNECT_WAIT: Duration = Duration::from_millis(1);
 
 /// An unused port. If its packets are lost, too, the cause is the address of the probe, and no rule for a published port.
-const CONTROL_PORT: PublishedPort = PublishedPort { protocol: PortProtocol::Udp, port: 9, address: None };
+const CONTROL_PORT: PublishedPort =
+    PublishedPort { protocol: PortProtocol::Udp, port: UNUSED_PORT, address: None };
+
+/// Which packet of a connection a firewall blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BlockedPacket {
+    First,
+    /// A response, or a later packet of the client.
+    Later,
+}
+
+pub type ClosedPorts = BTreeMap<PublishedPort, BlockedPacket>;
 
 /// A network namespace with a link to this node. The kernel deletes both when the namespace is closed.
 pub struct PortProbe {
@@ -42,7 +52,7 @@ pub struct PortProbe {
     probe_address: Ipv4Addr,
     /// The interface on which the packets seem to arrive. `None` if they arrive on the link of the probe.
     redirected_to: Option<String>,
-    /// The ports that have blocked the probe on purpose. They get no further packets, which could use up a rate limit.
+    /// The ports with an allow-list or a rate limit. They are not probed again, because probes would count for the limit.
     restricted: BTreeSet<PublishedPort>,
 }
 
@@ -86,7 +96,7 @@ impl PortProbe {
         &mut self,
         address: IpAddr,
         ports: &BTreeSet<PublishedPort>,
-    ) -> anyhow::Result<Vec<PublishedPort>> {
+    ) -> anyhow::Result<ClosedPorts> {
         let interface = default_interface().await?;
         self.redirect(interface.clone().filter(|interface| !has_strict_source_check(interface))).await;
         let mut closed = self.closed_for_strangers(address, &(ports - &self.restricted)).await?;
@@ -101,9 +111,11 @@ impl PortProbe {
                 && (name.ends_with(['+', '*']) || if_nametoindex(name).is_ok())
         };
         let rules = FirewallRules::parse(&text, &is_other_interface);
-        self.restricted.extend(&closed);
+        self.restricted.extend(closed.keys());
         self.restricted.retain(|port| ports.contains(port) && rules.restrict(*port));
-        closed.retain(|port| !self.restricted.contains(port));
+        closed.retain(|port, packet| {
+            !self.restricted.contains(port) && (*packet == BlockedPacket::First || !rules.block_link_local())
+        });
         Ok(closed)
     }
 
@@ -111,19 +123,26 @@ impl PortProbe {
         &mut self,
         address: IpAddr,
         ports: &BTreeSet<PublishedPort>,
-    ) -> anyhow::Result<Vec<PublishedPort>> {
+    ) -> anyhow::Result<ClosedPorts> {
         use PacketStage::*;
-        let mut trace = self.trace(address, ports).await?;
+        let mut trace = self.trace(address, ports, ResponsePath::ProbeLink).await?;
         if !trace.reached(Routed, CONTROL_PORT) && self.redirected_to.is_some() {
             // The interface is down, or a rule drops its packets with link-local sources.
             self.redirect(None).await;
-            trace = self.trace(address, ports).await?;
+            trace = self.trace(address, ports, ResponsePath::ProbeLink).await?;
         }
-        let loses_request = |port| trace.reached(Routed, CONTROL_PORT) && !trace.reached(Passed, port);
-        let loses_response = |port| {
-            trace.reached(Left, CONTROL_PORT) && trace.reached(Answered, port) && !trace.reached(Left, port)
+        let over_uplink = self.trace_over_uplink(address, ports).await?;
+        let responses = over_uplink.as_ref().unwrap_or(&trace);
+        let blocked = |port| {
+            let loses_request = trace.reached(Routed, CONTROL_PORT) && !trace.reached(Passed, port);
+            let loses_response = responses.reached(Left, CONTROL_PORT)
+                && responses.reached(Answered, port)
+                && !responses.reached(Left, port);
+            let loses_handshake = trace.reached(Acknowledged, port) && !trace.reached(Established, port);
+            let later = (loses_response || loses_handshake).then_some(BlockedPacket::Later);
+            loses_request.then_some(BlockedPacket::First).or(later)
         };
-        Ok(ports.iter().copied().filter(|port| loses_request(*port) || loses_response(*port)).collect())
+        Ok(ports.iter().filter_map(|port| Some((*port, blocked(*port)?))).collect())
     }
 
     async fn redirect(&mut self, interface: Option<String>) {
@@ -143,18 +162,42 @@ impl PortProbe {
         }
     }
 
+    /// Like `trace`, with a temporary route that leads the responses to the interface of the default route.
+    async fn trace_over_uplink(
+        &self,
+        address: IpAddr,
+        ports: &BTreeSet<PublishedPort>,
+    ) -> anyhow::Result<Option<PacketTrace>> {
+        let Some(interface) = &self.redirected_to else { return Ok(None) };
+        let route = format!("{}/32 dev {interface}", self.probe_address);
+        ip(Command::new("ip"), &format!("route replace {route}")).await?;
+        let trace = self.trace(address, ports, ResponsePath::Uplink).await;
+        ip(Command::new("ip"), &format!("route delete {route}")).await?;
+        trace.map(Some)
+    }
+
     /// Sends a packet to each port while the rules of `trace` exist.
-    async fn trace(&self, address: IpAddr, ports: &BTreeSet<PublishedPort>) -> anyhow::Result<PacketTrace> {
+    async fn trace(
+        &self,
+        address: IpAddr,
+        ports: &BTreeSet<PublishedPort>,
+        path: ResponsePath,
+    ) -> anyhow::Result<PacketTrace> {
         let name = &self.name;
-        let rules = trace::rules(self.probe_address);
-        let ports = ports.iter().copied().chain([CONTROL_PORT]).collect();
+        let rules = trace::rules(self.probe_address, path);
+        let ports = Vec::from_iter(ports.iter().copied().chain([CONTROL_PORT]));
         let delete = nft::delete_table("ip", name);
         nft::apply(&format!("{delete}table ip {name} {{\n{rules}}}\n")).await?;
         let listed = async {
-            self.send(address, ports).await?;
-            // Test the opposite direction. The call fails if a firewall drops the datagram.
-            let _ = UdpSocket::bind((self.node_address, 0))?
-                .send_to(&[], (self.probe_address, CONTROL_PORT.port));
+            let _connections = self.send(address, ports.clone()).await?;
+            // No program receives the datagrams, so the node responds in its place.
+            for port in ports.iter().filter(|port| port.protocol == PortProtocol::Udp) {
+                packets::may_leave(
+                    port.protocol,
+                    port.port,
+                    SocketAddrV4::new(self.probe_address, UNUSED_PORT),
+                )?;
+            }
             tokio::time::sleep(DELIVERY_TIME).await;
             program::run(Command::new("nft").args(["--json", "list", "table", "ip", name]), "nftables", "")
                 .await
@@ -164,24 +207,25 @@ impl PortProbe {
         Ok(serde_json::from_str(&listed?)?)
     }
 
-    async fn send(&self, address: IpAddr, ports: Vec<PublishedPort>) -> std::io::Result<()> {
+    /// Returns the sockets of the connections, which continue their handshakes until they are dropped.
+    async fn send(&self, address: IpAddr, ports: Vec<PublishedPort>) -> std::io::Result<Vec<OwnedFd>> {
         let namespace = self.namespace.try_clone()?;
         let address = Some(address).filter(|address| address.is_ipv4() && !address.is_unspecified());
         let address = address.unwrap_or(self.node_address.into());
         in_own_thread(move || {
             setns(namespace, CloneFlags::CLONE_NEWNET)?;
             let datagrams = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+            let mut connections = Vec::new();
             for port in ports {
                 let target = SocketAddr::new(port.address.unwrap_or(address), port.port);
-                // Each connection attempt fails. The trace contains the result.
-                let _ = match port.protocol {
-                    PortProtocol::Udp => datagrams.send_to(&[], target).map(drop),
+                match port.protocol {
+                    PortProtocol::Udp => drop(datagrams.send_to(&[], target)), // the trace contains the result
                     PortProtocol::Tcp | PortProtocol::Sctp => {
-                        TcpStream::connect_timeout(&target, CONNECT_WAIT).map(drop)
+                        connections.push(packets::begin_connection(target)?)
                     }
-                };
+                }
             }
-            Ok(())
+            Ok(connections)
         })
         .await
     }

@@ -69,6 +69,13 @@ impl<'a> FirewallRules<'a> {
         })
     }
 
+    /// Returns `true` if a rule of an admin blocks all packets to link-local addresses, usually to protect the metadata
+    /// service of a cloud. Such a rule also drops the responses to the probe.
+    pub fn block_link_local(&self) -> bool {
+        let is_of_admin = |rule: &&FirewallRule<'_>| rule.chain != "metadata";
+        self.rules.iter().filter(is_of_admin).any(|rule| rule.blocks() && rule.has(&["169.254.0.0/16"]))
+    }
+
     /// The condition can also be in the chain to which the rule jumps, or in the jump to the chain of the rule.
     fn is_restriction(&self, rule: &FirewallRule<'_>) -> bool {
         let target = rule.value(&JUMP_KEYS);
@@ -92,6 +99,7 @@ impl<'a> FirewallRules<'a> {
         rule.has(&LIMIT_KEYS) && !rule.has(&["log"])
             || rule.admitted(&SOURCE_KEYS).is_some_and(is_client)
             || rule.admitted(&SET_KEYS).is_some()
+            || rule.has(&SOURCE_KEYS) && rule.has(&["."]) && !rule.blocks()
             || rule.admitted(&INTERFACE_KEYS).is_some_and(self.is_other_interface)
     }
 }
@@ -116,11 +124,16 @@ impl<'a> FirewallRule<'a> {
     fn names(&self, PublishedPort { protocol, port, .. }: PublishedPort) -> bool {
         let [own, other] = if protocol == PortProtocol::Udp { ["udp", "tcp"] } else { ["tcp", "udp"] };
         let values = self.words.iter().skip_while(|word| !PORT_KEYS.contains(word)).skip(1);
-        let mut ranges = values.map_while(|word| {
+        // `--terse` hides the content of a named set, so such a set can contain any port.
+        let is_in_set = values.clone().next().is_some_and(|word| word.starts_with('@'));
+        // A concatenation, such as `ip saddr . tcp dport`, has addresses between the ports.
+        let is_part =
+            |word: &&&str| self.has(&["."]) && (word.contains('.') || ["ip", "saddr"].contains(word));
+        let mut ranges = values.filter(|word| !is_part(word)).map_while(|word| {
             let (first, last) = word.split_once(['-', ':']).unwrap_or((word, word));
             Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
         });
-        ranges.any(|range| range.contains(&port)) && (self.has(&[own]) || !self.has(&[other]))
+        (is_in_set || ranges.any(|range| range.contains(&port))) && (self.has(&[own]) || !self.has(&[other]))
     }
 
     /// Returns the first value of a condition, if the rule lets this value pass or blocks all other values.
@@ -156,6 +169,9 @@ mod tests {
             &format!("{engine}\n-A DOCKER-USER -s 192.0.2.8/32 -p tcp --dport 8000 -j RETURN"),
             "ip saddr { 192.0.2.8, 192.0.2.99 } tcp dport { 22, 80 } accept",
             "ip saddr != @office tcp dport 80 reject",
+            "ip saddr . tcp dport { 192.0.2.8 . 22, 192.0.2.0/24 . 80 } accept",
+            "tcp dport . ip saddr { 80 . 192.0.2.8 } accept",
+            "ip saddr . tcp dport @admitted accept",
             "ip saddr 192.0.2.8 jump office\ntcp dport 80 drop\nchain office {\ntcp dport 80 accept",
         ] {
             assert!(restrict(rules), "{rules}");
@@ -173,6 +189,7 @@ mod tests {
             "ip saddr 192.0.2.8 accept",
             "ip saddr 192.0.2.8 tcp dport 80 drop",
             "ip saddr 192.0.2.8 udp dport 80 accept",
+            "ip saddr . tcp dport { 192.0.2.8 . 22 } accept",
             "ip saddr 192.0.2.8 tcp dport 22 counter packets 80 bytes 80 accept",
             "ip saddr != 127.0.0.1 tcp dport 80 drop",
         ] {

@@ -1,16 +1,18 @@
-//! Sends a DNS query from the network namespace of a container to its node. All connections to services take the same way
-//! through the firewall.
+//! Tests the firewall between the node and its containers, in both directions.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::net::{IpAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddrV4, UdpSocket};
 use std::time::Duration;
 
 use model::object::TaskState;
+use model::object::ports::PortProtocol;
 use nix::sched::{CloneFlags, setns};
 use traffic::orders::ListenerId;
 
 use super::in_own_thread;
+use super::packets::{self, UNUSED_PORT};
 use crate::machine::Bridge;
 use crate::mesh::MeshState;
 use crate::runtime::docker::container_processes;
@@ -21,7 +23,32 @@ const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 /// Number of queries without a response after which the tasks count as blocked.
 const QUERIES_MAX: u32 = 4;
 
-/// Returns `true` if the DNS server runs, but a container gets no response from it.
+/// Returns the addresses of the containers' published and routed TCP ports.
+pub fn container_ports(inner: &MeshState) -> BTreeSet<SocketAddrV4> {
+    let processes = inner.agent.running_processes();
+    let locations = inner.locations.borrow();
+    let mut ports = BTreeSet::new();
+    for process in processes {
+        let known = locations.get(&process.task).map(|location| &location.addresses);
+        let own =
+            known.filter(|known| known.host_process.is_none()).and_then(|known| known.addresses.first());
+        if let Some(IpAddr::V4(address)) = own {
+            ports.extend(process.ports.all().map(|port| SocketAddrV4::new(*address, port)));
+        }
+    }
+    ports
+}
+
+/// Returns the first of these ports to which a firewall does not let the node connect.
+pub fn find_unreachable(ports: &BTreeSet<SocketAddrV4>) -> Option<SocketAddrV4> {
+    ports
+        .iter()
+        .copied()
+        .find(|port| !packets::may_leave(PortProtocol::Tcp, UNUSED_PORT, *port).unwrap_or(true))
+}
+
+/// Returns `true` if the DNS server runs, but a container gets no response from it. All connections to services take the
+/// same way through the firewall.
 pub async fn are_blocked(inner: &MeshState, bridge: &Bridge) -> bool {
     if !inner.listeners.is_open(ListenerId::Dns((bridge.address, None))) {
         return false;

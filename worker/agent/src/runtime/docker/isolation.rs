@@ -21,22 +21,30 @@ pub async fn apply(table: &str, interface: &str) -> anyhow::Result<()> {
     nft::apply(&rules_for_neighbours(table, interface)).await
 }
 
-/// Lets the connections that the mesh redirects pass a firewall such as ufw. This needs a rule in the firewall's own chain,
-/// because no other table can prevent a drop. firewalld needs no rule: the engine adds its bridges to a trusted zone.
+/// Lets the mesh's connections from and to containers pass a firewall such as ufw. This needs rules in the firewall's own
+/// chains, because no other table can prevent a drop. firewalld needs no rule: the engine adds its bridges to a trusted zone.
 pub async fn open_firewall(interface: &str) -> anyhow::Result<()> {
-    firewall_rule(interface).ensure().await
+    for rule in firewall_rules(interface) {
+        rule.ensure().await?;
+    }
+    Ok(())
 }
 
 /// Removes the rules of iptables, including the one with which the mesh checks connections.
 pub async fn close_firewall(interface: &str) {
-    for rule in [firewall_rule(interface), packet_queue::rule(interface)] {
+    for rule in firewall_rules(interface).into_iter().chain([packet_queue::rule(interface)]) {
         let _ = rule.delete().await; // a rule has no effect without its interface
     }
 }
 
-fn firewall_rule(interface: &str) -> IptablesRule {
-    let words = format!("--in-interface {interface} --match conntrack --ctstate DNAT --jump ACCEPT");
-    IptablesRule { table: "filter", chain: "INPUT", words }
+fn firewall_rules(interface: &str) -> [IptablesRule; 2] {
+    let input = format!("--in-interface {interface} --match conntrack --ctstate DNAT --jump ACCEPT");
+    let output = format!("--out-interface {interface} --jump ACCEPT");
+    [("INPUT", input), ("OUTPUT", output)].map(|(chain, words)| IptablesRule {
+        table: "filter",
+        chain,
+        words,
+    })
 }
 
 /// Removes the tables `table`, including the one in which the mesh redirects connections of the containers.
