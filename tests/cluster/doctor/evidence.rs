@@ -7,7 +7,7 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::services::TestRuntime;
 use serde_json::json;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UdpSocket};
 
 use super::doctor;
 
@@ -41,15 +41,20 @@ async fn stopped_program_is_reported_by_all_managers_until_it_is_marked_as_known
 async fn port_that_refuses_all_clients_is_reported() {
     const PORT: u16 = 28_096;
     let cluster = TestCluster::with_slow_failure_detection(1, options(1, 0)).await.unwrap();
-    let ports = json!({ "Ports": [{ "Protocol": "tcp", "TargetPort": PORT + 1, "PublishedPort": PORT }] });
-    let service = TestRuntime::Process.service("deaf", 1).with("EndpointSpec", ports);
-    cluster.client(0).create_service(&service).await.unwrap();
+    for (name, protocol) in [("deaf", "tcp"), ("deaf-udp", "udp")] {
+        let ports =
+            json!({ "Ports": [{ "Protocol": protocol, "TargetPort": PORT + 1, "PublishedPort": PORT }] });
+        let service = TestRuntime::Process.service(name, 1).with("EndpointSpec", ports);
+        cluster.client(0).create_service(&service).await.unwrap();
+    }
 
-    let expected = ("deaf".to_owned(), "connections-refused".to_owned());
-    let reported = cluster.wait_until("the port is reported", Duration::from_secs(60) + SOON, async || {
-        let _ = TcpStream::connect((cluster.nodes[0].addr().ip(), PORT)).await; // the node may not listen yet
+    let address = (cluster.nodes[0].addr().ip(), PORT);
+    let expected = ["deaf", "deaf-udp"].map(|name| (name.to_owned(), "connections-refused".to_owned()));
+    let reported = cluster.wait_until("the ports are reported", Duration::from_secs(60) + SOON, async || {
+        let _ = TcpStream::connect(address).await; // the node may not listen yet
+        UdpSocket::bind("0.0.0.0:0").await.unwrap().send_to(b"query", address).await.unwrap();
         let found = doctor(&cluster, 0).await;
-        if found.keys().eq([&expected]) { Ok(()) } else { Err(format!("{found:#?}")) }
+        if found.keys().eq(&expected) { Ok(()) } else { Err(format!("{found:#?}")) }
     });
     reported.await.unwrap();
 }

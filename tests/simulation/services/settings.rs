@@ -104,10 +104,12 @@ pub fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
         "publish" => {
             let (published, target) = value.split_once(':').unwrap_or(("0", value));
             let (target, mode) = target.split_once('/').unwrap_or((target, "ingress"));
+            let (mode, protocol) = mode.split_once('/').unwrap_or((mode, "tcp"));
             let mode: PublishMode = mode.parse()?;
             let port = PortConfig {
                 published: published.parse()?,
                 target: target.parse()?,
+                protocol: protocol.parse()?,
                 mode,
                 ..PortConfig::default()
             };

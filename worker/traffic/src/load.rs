@@ -20,7 +20,7 @@ pub struct MeshTraffic {
     pub refusing: BTreeMap<TaskId, Vec<RefusingPort>>,
 }
 
-/// A TCP port of a task on which all connections have failed for some time.
+/// A port of a task on which all connections have failed for some time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusingPort {
     pub port: u16,

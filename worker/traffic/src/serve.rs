@@ -212,7 +212,13 @@ async fn dial_udp(
     addresses: TaskAddresses,
 ) -> Result<udp::TaskSocket, DialRefusal> {
     let owners = inner.locations.clone();
-    let port = task_port::find_udp(&owners, request.task, &addresses, request.target).await?;
+    let port = task_port::find_udp(&owners, request.task, &addresses, request.target)
+        .await
+        .inspect_err(|_| inner.refusals.record_failure(request.task, request.target, Instant::now()))?;
+    // The port of a container is not checked, so its flows prove nothing.
+    if port.host_process.is_some() {
+        inner.refusals.record_success(request.task, request.target);
+    }
     let any: IpAddr = match port.address {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),

@@ -227,10 +227,10 @@ pub struct TaskStatus {
     /// `true` if the task can accept connections. Without a ready check, a running task is always ready.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ready: bool,
-    /// On how many of the TCP ports that routes and published ports lead to the container has listened.
+    /// On how many of the ports that routes and published ports lead to the container has listened.
     #[serde(default, skip_serializing_if = "is_default")]
     pub open_ports: u16,
-    /// `true` once the container has listened on all TCP ports that routes and published ports lead to.
+    /// `true` once the container has listened on all ports that routes and published ports lead to.
     #[serde(default, skip_serializing_if = "is_default")]
     pub listens: bool,
     /// `None` until the node has checked a route of the service.

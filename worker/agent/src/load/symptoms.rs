@@ -55,7 +55,11 @@ impl SymptomFinder {
             let id = process.task;
             let mut task = before.remove(&id).unwrap_or_default();
             let refusing = traffic.refusing.get(&id).map_or(&[][..], Vec::as_slice);
-            task.has_had_clients |= traffic.tasks.get(&id).is_some_and(|counted| counted.accepted > 0);
+            // A UDP flow counts as accepted even if its port is closed.
+            let counted = traffic.tasks.get(&id).copied().unwrap_or_default();
+            let clients =
+                if process.ports.published_udp.is_empty() { counted.accepted } else { counted.responses };
+            task.has_had_clients |= clients > 0;
             if task.symptom.is_some() || !refusing.is_empty() || task.rounds.is_multiple_of(ROUNDS_PER_LOOK) {
                 task.symptom = task.examine(process, refusing, hierarchies);
             }
@@ -138,23 +142,18 @@ impl ExaminedTask {
     /// task can serve any client.
     fn port_symptom(&self, ports: &ExpectedPorts) -> Option<TaskSymptom> {
         let closed = || ports.all().filter(|port| !self.open.contains(port));
-        let Some(first) = closed().next() else {
-            let serves_nobody = self.opened.is_empty() && self.opened_udp.is_empty();
-            return ports
-                .published_udp
-                .first()
-                .filter(|_| serves_nobody)
-                .copied()
-                .map(TaskSymptom::PortUnopened);
-        };
+        let unopened_udp = ports.published_udp.iter().copied().filter(|port| !self.opened_udp.contains(port));
+        let first = closed().chain(unopened_udp).next()?;
         let opened = BTreeSet::from_iter(ports.all().filter(|port| self.opened.contains(port)));
+        let opened_count = opened.len() + self.opened_udp.len();
         if let Some(port) = closed().find(|port| opened.contains(port)) {
             Some(TaskSymptom::PortClosed(port))
-        } else if opened.len() < ports.open_before {
+        } else if opened_count < ports.open_before {
             Some(TaskSymptom::PortClosed(first))
         } else {
-            let serves_nobody = opened.is_empty() && !self.has_had_clients;
-            (serves_nobody || ports.routed.contains(&first)).then_some(TaskSymptom::PortUnopened(first))
+            let serves_nobody = opened_count == 0 && !self.has_had_clients;
+            let is_routed = closed().any(|port| ports.routed.contains(&port));
+            (serves_nobody || is_routed).then_some(TaskSymptom::PortUnopened(first))
         }
     }
 
@@ -237,10 +236,12 @@ mod tests {
     #[test]
     fn task_with_only_udp_ports_must_open_a_port() {
         let ports = ExpectedPorts { published_udp: vec![53, 54], ..ExpectedPorts::default() };
-        let mut task = ExaminedTask::default();
+        let mut task = examined(&[9100], &[9100]);
         assert_eq!(task.port_symptom(&ports), Some(TaskSymptom::PortUnopened(53)));
         task.opened_udp.insert(54);
         assert_eq!(task.port_symptom(&ports), None);
+        let after_restart = ExpectedPorts { open_before: 2, ..ports };
+        assert_eq!(task.port_symptom(&after_restart), Some(TaskSymptom::PortClosed(53)));
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use model::object::ports::PortConfig;
+use model::object::ports::PublishMode;
 use model::object::stack::STACK_LABEL;
 use model::object::{Service, Task, TaskSlot};
 use model::time::Timestamp;
@@ -74,7 +74,7 @@ pub fn lacks_listener(tables: &Tables, service: &Service, new: &Task, old: &Task
     let [new_response, old_response] =
         [new, old].map(|task| task.status.route.map(|check| check.response).unwrap_or_default());
     let has_fewer_ports = new.status.open_ports < old.status.open_ports && !new.status.listens;
-    let is_published = service.ports.iter().any(PortConfig::is_ingress_tcp);
+    let is_published = service.ports.iter().any(|port| port.mode == PublishMode::Ingress);
     if new_response.is_good() || !is_routed(tables, service) {
         return has_fewer_ports && is_published;
     }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use model::object::TaskState;
-use model::object::ports::PortProtocol;
+use model::object::ports::{PortProtocol, PublishMode};
 use traffic::socket_table;
 
 use super::TaskRunner;
@@ -31,8 +31,8 @@ impl TaskRunner {
         let spec = &self.desired.spec;
         let is_due = !status.listens && status.state == TaskState::Running && self.is_container();
         let container = status.container.clone().filter(|_| is_due);
-        let published = spec.ports.iter().filter(|port| port.is_ingress_tcp());
-        let published: Vec<u16> = published.map(|port| port.target).collect();
+        let published = spec.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
+        let published = Vec::from_iter(published.map(|port| (port.protocol, port.target)));
         let service = self.desired.assigned.service;
         let since = self.running_since;
         let known = status.open_ports;
@@ -43,9 +43,8 @@ impl TaskRunner {
             loop {
                 let mut ports = published.clone();
                 let table = http.borrow_and_update().clone();
-                ports.extend(
-                    table.routes.iter().filter(|route| route.service == service).map(|route| route.port),
-                );
+                let routes = table.routes.iter().filter(|route| route.service == service);
+                ports.extend(routes.map(|route| (PortProtocol::Tcp, route.port)));
                 if ports.is_empty() {
                     // Wait for a change of the HTTP routes, because a service can get a route while its
                     // tasks keep running.
@@ -60,10 +59,7 @@ impl TaskRunner {
                 let pid = container.pid;
                 let wanted = ports.len();
                 let check = tokio::task::spawn_blocking(move || {
-                    let processes = container_processes(&id, Some(pid));
-                    let open =
-                        socket_table::open_ports((*processes.first()?).into(), PortProtocol::Tcp, false);
-                    Some(ports.iter().filter(|port| open.contains(port)).count())
+                    Some(count_open(*container_processes(&id, Some(pid)).first()?, &ports))
                 });
                 let count = check.await.unwrap_or_default();
                 was_visible |= count.is_some();
@@ -80,5 +76,30 @@ impl TaskRunner {
                 tokio::time::sleep(first_pause(since.elapsed()).min(CHECK_PAUSE_MAX)).await;
             }
         }
+    }
+}
+
+/// `ports` must be sorted.
+fn count_open(process: i32, ports: &[(PortProtocol, u16)]) -> usize {
+    let count = |ports: &[(PortProtocol, u16)]| {
+        let open = socket_table::open_ports(process.into(), ports[0].0, false);
+        ports.iter().filter(|(_, port)| open.contains(port)).count()
+    };
+    ports.chunk_by(|one, other| one.0 == other.0).map(count).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, UdpSocket};
+
+    use super::*;
+
+    #[test]
+    fn ports_of_both_protocols_count() {
+        let listener = TcpListener::bind("0.0.0.0:0").unwrap();
+        let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
+        let [tcp, udp] = [listener.local_addr(), socket.local_addr()].map(|address| address.unwrap().port());
+        let ports = [(PortProtocol::Tcp, tcp), (PortProtocol::Udp, 1), (PortProtocol::Udp, udp)];
+        assert_eq!(count_open(std::process::id() as i32, &ports), 2);
     }
 }
