@@ -12,7 +12,6 @@ mod health;
 mod identity;
 mod membership;
 mod outbox;
-mod pace;
 mod packet;
 mod partners;
 mod presets;

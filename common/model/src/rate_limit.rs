@@ -76,6 +76,30 @@ impl<K: Ord + Clone> RateLimiter<K> {
     }
 }
 
+/// Rate limit for one action whose cost is a duration. The action runs without a pause until it has used up `burst`.
+#[derive(Debug)]
+pub struct Pace {
+    burst: Duration,
+    /// Each action moves this time forward by its cost.
+    used_until: Monotonic,
+}
+
+impl Pace {
+    pub fn new(burst: Duration) -> Self {
+        Self { burst, used_until: Monotonic::default() }
+    }
+
+    pub fn record(&mut self, cost: Duration, now: Monotonic) {
+        // An action that has ignored its pause must not extend later pauses.
+        self.used_until = self.used_until.clamp(now, now.plus(self.burst)).plus(cost);
+    }
+
+    /// Returns how long the next action must wait.
+    pub fn pause(&self, now: Monotonic) -> Duration {
+        self.used_until.since(now).saturating_sub(self.burst)
+    }
+}
+
 /// Returns the address under which limits per client are counted: the IPv4 address, or the /64 network of an IPv6
 /// address. One machine can use every address of its /64 network, so counting single addresses would be ineffective.
 pub fn client_network(address: IpAddr) -> IpAddr {
@@ -91,6 +115,20 @@ mod tests {
 
     fn at(seconds: u64) -> Monotonic {
         Monotonic(Duration::from_secs(seconds))
+    }
+
+    #[test]
+    fn burst_is_followed_by_pauses_and_returns_after_a_quiet_time() {
+        let mut pace = Pace::new(Duration::from_secs(2));
+        for start in [0, 60] {
+            let mut now = at(start);
+            let times = [(); 5].map(|()| {
+                now = now.plus(pace.pause(now));
+                pace.record(Duration::from_secs(1), now);
+                now.0.as_secs() - start
+            });
+            assert_eq!(times, [0, 0, 0, 1, 2]);
+        }
     }
 
     #[test]

@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use model::object::ServiceId;
-use model::rate_limit::client_network;
+use model::rate_limit::{Pace, client_network};
+use model::time::Clock;
+use system::clock::SystemClock;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -65,8 +67,8 @@ struct BudgetUse<K> {
     shared: usize,
     services: BTreeMap<K, ServiceUse>,
     last_number: u64,
-    /// The end of the period whose search time is used up.
-    searched_until: Instant,
+    /// Limits the time that searches for idle connections take.
+    search_pace: Pace,
 }
 
 #[derive(Debug)]
@@ -93,7 +95,7 @@ impl<K: Ord + Copy> ResourceBudget<K> {
             shared: 0,
             services: BTreeMap::new(),
             last_number: 0,
-            searched_until: Instant::now(),
+            search_pace: Pace::new(SEARCH_BURST_PERIOD),
         })));
         budget.divide(1);
         budget
@@ -152,12 +154,12 @@ impl<K: Ord + Copy> BudgetUse<K> {
 
     /// Cuts one idle connection. Returns `false` if there is none that this client may replace.
     fn make_room(&mut self, service: K, client: IpAddr) -> bool {
-        let now = Instant::now();
-        if self.searched_until > now + SEARCH_BURST_PERIOD {
+        let now = SystemClock.monotonic();
+        if !self.search_pace.pause(now).is_zero() {
             return false;
         }
-        let found = self.find_idle(service, client, now);
-        self.searched_until = self.searched_until.max(now) + now.elapsed() * SEARCH_TIME_SHARE;
+        let found = self.find_idle(service, client, Instant::now());
+        self.search_pace.record(SystemClock.monotonic().since(now) * SEARCH_TIME_SHARE, now);
         let Some(progress) = found.and_then(|id| self.release(id)) else { return false };
         progress.cut();
         if !self.has_flows() {

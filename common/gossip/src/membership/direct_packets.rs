@@ -25,7 +25,7 @@ const MEMBERS_PER_PACKET: usize = 18;
 /// Minimum average time between two packets with member lists, which limits their share of the traffic.
 const LIST_PACKET_COST: Duration = Duration::from_millis(1);
 /// Limits bursts of packets with member lists. At `LIST_PACKET_COST` per packet, about 100 packets can be sent at once.
-const LISTS_AHEAD_MAX: Duration = Duration::from_millis(100);
+pub(super) const LISTS_AHEAD_MAX: Duration = Duration::from_millis(100);
 
 impl GossipMembership {
     pub(super) fn send_packet(
@@ -73,7 +73,7 @@ impl GossipMembership {
     /// later.
     pub(super) fn send_members(&mut self, dst: GossipIdentity, theirs: &MemberDigest, now: Monotonic) {
         let buckets = self.digest().differing(theirs).some(BUCKETS_PER_RESPONSE_MAX, self.rng.random());
-        if buckets.is_empty() || self.lists_paid_until > now.plus(LISTS_AHEAD_MAX) {
+        if buckets.is_empty() || !self.list_pace.pause(now).is_zero() {
             return;
         }
         let me = self.me().node;
@@ -94,7 +94,7 @@ impl GossipMembership {
         let leave_messages = leave_messages.into_iter().map(|message| message.encode());
         let lists = members.chunks(MEMBERS_PER_PACKET).map(|part| Fact::Members(part.to_vec()).encode());
         let packets = self.send_facts(dst, &leave_messages.chain(lists).collect::<Vec<_>>());
-        self.lists_paid_until = self.lists_paid_until.max(now).plus(LIST_PACKET_COST * packets);
+        self.list_pace.record(LIST_PACKET_COST * packets, now);
     }
 
     pub(super) fn notify_managers(&mut self, update: &Update<GossipIdentity>) {

@@ -7,7 +7,7 @@ use model::object::NodeId;
 use model::time::Monotonic;
 use rand::seq::IndexedRandom;
 
-use super::{FactPush, GossipMembership, MembershipPhase};
+use super::{FactPush, GossipMembership, MembershipPhase, SLOW_COMPARE_PERIOD, SLOW_GOSSIP_PERIOD};
 use crate::contacts::fraction;
 use crate::facts::{Fact, LeaderHint};
 use crate::identity::GossipIdentity;
@@ -152,7 +152,7 @@ impl GossipMembership {
         }
         if self.has_news_to_spread(now) {
             self.count_errors(|membership| membership.foca.gossip(&mut membership.outbox));
-            self.gossip_pace.record(now);
+            self.gossip_pace.record(SLOW_GOSSIP_PERIOD, now);
             self.arm(PeriodicTask::Gossip, self.preset.gossip_period, now);
         }
     }
@@ -182,7 +182,7 @@ impl GossipMembership {
         if !self.connected {
             return;
         }
-        self.compare_pace.record(now);
+        self.compare_pace.record(SLOW_COMPARE_PERIOD, now);
         if let Some(target) = self.compare_target(now) {
             let compare = Fact::Compare(self.digest());
             self.send_packet(target, Message::Broadcast, &[], &[compare.encode()]);

@@ -31,6 +31,7 @@ use foca::{Foca, Incarnation, Message};
 use model::limits::GOSSIP_MEMBERS_MAX;
 use model::object::cluster::LivenessPreset;
 use model::object::{NodeId, NodeRole};
+use model::rate_limit::Pace;
 use model::time::Monotonic;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -41,17 +42,17 @@ use super::facts::{Fact, FactSource, LeaderHint, RemovedNode, SharedFactBook};
 use super::health::LocalHealth;
 use super::identity::GossipIdentity;
 use super::outbox::FocaOutbox;
-use super::pace::Pace;
 use super::packet::{self, PacketCodec};
 use super::presets::{GossipPreset, transmissions};
 use super::roster::{GossipEvent, GossipNode, Roster};
 use super::timers::TimerQueue;
-use direct_packets::DIRECT_TARGETS_MAX;
+use direct_packets::{DIRECT_TARGETS_MAX, LISTS_AHEAD_MAX};
 use due::{COMPARE_PERIOD_MIN, GOODBYE_ROUNDS, JOIN_PERIOD_MIN, MembershipTimer, PeriodicTask};
 
 /// Minimum size of an encoded member in bytes, to estimate how many members a packet can contain.
 const MEMBER_BYTES_MIN: usize = 8;
-/// Number of gossip rounds at full speed while the cluster grows, and the pause between further rounds.
+/// Number of gossip rounds at full speed while the cluster grows, and the pause between further rounds. While many nodes
+/// join, there are always updates, and slower messages carry them in fewer packets.
 const GOSSIP_BURST: u32 = 24;
 const SLOW_GOSSIP_PERIOD: Duration = Duration::from_secs(1);
 /// The same for comparisons of the member list.
@@ -135,9 +136,8 @@ pub struct GossipMembership {
     compare_pace: Pace,
     transmissions: NonZeroU8,
     spread_facts_until: Monotonic,
-    /// Rate limit for sending member lists: each sent packet moves this time forward by `LIST_PACKET_COST`. This node
-    /// sends no lists while this time is more than `LISTS_AHEAD_MAX` in the future.
-    lists_paid_until: Monotonic,
+    /// Rate limit for the packets with member lists.
+    list_pace: Pace,
     counters: GossipCounters,
 }
 
@@ -201,11 +201,11 @@ impl GossipMembership {
             members_at_compare: 0,
             manager_compare_at: now,
             growing_until: now,
-            gossip_pace: Pace::new(GOSSIP_BURST, SLOW_GOSSIP_PERIOD),
-            compare_pace: Pace::new(COMPARE_BURST, SLOW_COMPARE_PERIOD),
+            gossip_pace: Pace::new(SLOW_GOSSIP_PERIOD * (GOSSIP_BURST - 1)),
+            compare_pace: Pace::new(SLOW_COMPARE_PERIOD * (COMPARE_BURST - 1)),
             transmissions: transmissions(1, 0),
             spread_facts_until: now,
-            lists_paid_until: now,
+            list_pace: Pace::new(LISTS_AHEAD_MAX),
             counters: GossipCounters::default(),
         };
         membership.arm(PeriodicTask::Join, Duration::ZERO, now);
