@@ -183,3 +183,25 @@ fn detect_removed_container(socket: &TcpSocket) -> io::Result<()> {
     setsockopt(socket, sockopt::TcpKeepInterval, &KEEPALIVE_INTERVAL_SECONDS)?;
     socket.set_keepalive(true)
 }
+
+#[cfg(test)]
+mod tests {
+    use nix::sys::socket::getsockopt;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::locations::TaskLocations;
+
+    #[tokio::test]
+    async fn connection_to_a_container_notices_its_removal_within_a_minute() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let container = TaskAddresses { addresses: vec![address.ip()], ..TaskAddresses::default() };
+        let owners = TaskLocations::new(Default::default());
+        let stream = connect(&owners, TaskId(1), &container, address.port()).await.unwrap();
+        assert_eq!(getsockopt(&stream, sockopt::KeepAlive), Ok(true));
+        let idle = getsockopt(&stream, sockopt::TcpKeepIdle).unwrap();
+        let interval = getsockopt(&stream, sockopt::TcpKeepInterval).unwrap();
+        assert!(idle + interval * getsockopt(&stream, sockopt::TcpKeepCount).unwrap() < 60);
+    }
+}

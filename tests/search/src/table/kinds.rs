@@ -43,7 +43,7 @@ const fn kind(
 pub const KINDS: &[ServiceKind] = &[
     kind("port",        &[],                     "", "replicas: 1"),
     kind("route",       &[Unpublished],          "", "replicas: 1, labels: {swarm.http.host: table.test, swarm.http.tls: 'off'}"),
-    kind("name",        &[Unpublished],          "", "replicas: 1"),
+    kind("name",        &[Unpublished],          "hostname: fixed", "replicas: 1"),
     kind("replicas",    &[Several],              "", "replicas: '${REPLICAS}'"),
     kind("global",      &[Several, Bound],       "", "mode: global"),
     kind("pinned",      &[Bound],                "", "replicas: 1, placement: {constraints: ['node.hostname==${TARGET}']}"),

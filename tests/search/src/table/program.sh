@@ -1,6 +1,6 @@
 #!/bin/sh
 # The program of all kinds. A response consists of its version, the ID of this run and, if it has data, all of its rows.
-# The query is a new row. `/cgi-bin/relay` passes the request on to the service that only has a name.
+# The query is a new row. `/cgi-bin/relay` passes the request on to the service that only has a name and a hostname.
 RUN=$(cat /proc/sys/kernel/random/uuid)
 export RUN
 mkdir -p www/cgi-bin
@@ -14,7 +14,7 @@ END
 cat >www/cgi-bin/relay <<'END'
 #!/bin/sh
 printf '\r\n'
-exec wget -q -O - http://name/cgi-bin/page
+wget -q -O /dev/null http://fixed/cgi-bin/page && exec wget -q -O - http://name/cgi-bin/page
 END
 chmod +x www/cgi-bin/*
 
