@@ -82,7 +82,7 @@ pub struct LeaderSession {
     pub leader: watch::Receiver<Option<Peer>>,
     /// Returns the known managers. The session tries them in turn if the leader is unknown or cannot be reached.
     pub managers: Arc<dyn Fn() -> Vec<Peer> + Send + Sync>,
-    /// Returns the minimum average pause after an attempt that has not reached this manager.
+    /// Returns how long the session waits at least after it has failed to reach the given manager.
     pub retry_pause: Box<dyn Fn(NodeId) -> Duration + Send + Sync>,
     pub state: watch::Sender<SessionState>,
     /// Set to end the session. The value tells the leader why the node disconnects.

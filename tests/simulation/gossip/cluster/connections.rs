@@ -21,7 +21,7 @@ pub struct SimulatedConnections {
     /// The period in which each connection is open, by its nodes in ascending order.
     open: BTreeMap<[usize; 2], Range<Monotonic>>,
     busy_until: BTreeMap<usize, Monotonic>,
-    /// Every node has a session with this node, which keeps their connection open.
+    /// Index of the leader. Its connections never become idle, because each node has a session with it.
     pub leader: Option<usize>,
     pub handshakes: u64,
     pub wire_bytes: u64,
