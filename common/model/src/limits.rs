@@ -213,6 +213,12 @@ pub const LOOK_TIME_MAX: Duration = Duration::from_secs(30);
 pub const REMOVE_TIME_MAX: Duration = Duration::from_secs(120);
 /// Time between the stop signal and the kill of a task if its spec does not set a stop grace period.
 pub const STOP_GRACE_DEFAULT: Duration = Duration::from_secs(10);
+
+/// Returns how long the stop of a task can take: its connections, its pre-stop command and its exit each have a grace period.
+pub fn stop_time_max(grace: Duration) -> Duration {
+    grace.saturating_mul(3)
+}
+
 /// Pause after a step of a task, such as its start, has failed temporarily for the first time. The pause doubles after
 /// each further failure.
 pub const STEP_RETRY_MIN: Duration = Duration::from_secs(1);

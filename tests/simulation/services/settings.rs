@@ -50,6 +50,7 @@ pub fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
         "mode" => spec.mode = mode(value)?,
         "image" => spec.task.container.image = value.into(),
         "force" => spec.task.force_update = value.parse()?,
+        "grace" => spec.task.container.stop_grace_period = Some(duration(value)?),
         "restart-delay" => restart.delay = Some(duration(value)?),
         "restart-delay-max" => restart.delay_max = Some(duration(value)?),
         "condition" => restart.condition = Some(value.parse()?),

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::limits::STOP_GRACE_DEFAULT;
+use model::limits::{STOP_GRACE_DEFAULT, stop_time_max};
 use model::object::ports::{PortConfig, PortProtocol};
 use model::object::{NodeId, ServiceId, TaskId};
 use model::policy::connections::{Affinity, Balance, ConnectionPolicy};
@@ -40,13 +40,13 @@ impl KnownService {
         self.endpoints.get(place)
     }
 
-    /// Returns how long a stopping task can delay its successor: one grace period for its connections, and one for its exit.
-    /// Returns `None` if a task serves, or if no task is stopping on a node that `responds`.
+    /// Returns how long a stopping task can delay its successor. Returns `None` if a task serves, or if no task is stopping
+    /// on a node that `responds`.
     pub fn stop_time_max(&self, responds: impl Fn(NodeId) -> bool) -> Option<Duration> {
         let is_stopping = |one: &RoutedEndpoint| one.state == EndpointState::Leaving && responds(one.node);
         let grace = self.service.policy.stop_grace.unwrap_or(STOP_GRACE_DEFAULT);
         (!self.endpoints.iter().any(RoutedEndpoint::is_serving) && self.endpoints.iter().any(is_stopping))
-            .then(|| grace.saturating_mul(2))
+            .then(|| stop_time_max(grace))
     }
 }
 

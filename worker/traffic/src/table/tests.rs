@@ -326,7 +326,7 @@ fn connections_wait_for_the_stop_of_the_last_task() {
     slow.policy.stop_grace = Some(Duration::from_secs(40));
     #[rustfmt::skip]
     let cases = [ // endpoints, their nodes respond, seconds
-        (vec![endpoint(1, 1, 1, true)],                           true,  Some(80)),
+        (vec![endpoint(1, 1, 1, true)],                           true,  Some(120)),
         (vec![endpoint(1, 1, 1, true)],                           false, None),
         (vec![endpoint(1, 1, 1, true), endpoint(2, 1, 1, false)], true,  None),
         (vec![],                                                  true,  None),

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use model::limits::stop_time_max;
 use model::object::task_error::TaskCause;
 use model::object::{Service, Task, TaskSlot, TaskState};
 use model::policy::slot_order::SlotOrder;
@@ -18,8 +19,6 @@ use crate::services::pass::{TaskNodeState, age, is_alive};
 /// How long a new task waits until the task that it replaces has stopped, in addition to the grace periods that the
 /// service sets. After that, the new task starts anyway.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(60);
-/// The connections, the pre-stop command and the exit of a task can each take one grace period.
-const GRACE_PERIODS_PER_STOP: u32 = 3;
 
 /// What a task waits for. `until` is the time at which the wait ends at the latest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,9 +73,7 @@ impl TaskHold {
         let stopping = || others().filter(|other| !other.should_run() && is_alive(tables, other));
         let grace =
             stopping().filter_map(|old| service.spec_at(old.spec)?.task.container.stop_grace_period).max();
-        let until = start_at
-            .plus(PREDECESSOR_WAIT)
-            .plus(grace.unwrap_or_default().saturating_mul(GRACE_PERIODS_PER_STOP));
+        let until = start_at.plus(PREDECESSOR_WAIT).plus(grace.map(stop_time_max).unwrap_or_default());
         // A group member need not wait for a running predecessor, because its main task has already
         // waited for the old group.
         let main = task.main_task().and_then(|main| tables.tasks.get(main));
