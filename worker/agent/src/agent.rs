@@ -27,7 +27,7 @@ use futures_util::stream::StreamExt;
 use model::identity::DataKey;
 use model::limits::{LEAVE_TASKS_WAIT, LOG_STREAMS_MAX, STOP_PARALLEL_MAX};
 use model::metrics::MetricsPage;
-use model::object::ports::PortProtocol;
+use model::object::ports::PortConfig;
 use model::object::service::RuntimeKind;
 use model::object::task_error::TaskError;
 use model::object::{NodeId, TaskId, TaskState, TaskStatus};
@@ -310,12 +310,10 @@ impl AgentHandle {
     }
 
     /// Returns the ports that the tasks of this node publish in host mode.
-    pub(crate) fn host_ports(&self) -> Vec<(PortProtocol, u16)> {
+    pub(crate) fn host_ports(&self) -> Vec<PortConfig> {
         let mut ports = Vec::new();
         for entry in self.shared.table().entries.values().filter(|entry| !entry.state().is_final()) {
-            ports.extend(
-                entry.status.borrow().ports.iter().flatten().map(|own| (own.protocol, own.published)),
-            );
+            ports.extend(entry.status.borrow().ports.iter().flatten().cloned());
         }
         ports
     }

@@ -273,7 +273,7 @@ pub enum NodeProblemKind {
     UncheckedConnect,
     /// The traffic process drops connections, requests or datagrams, because one of its limits is exhausted.
     TrafficLimit,
-    /// A firewall of the node blocks the connections from the node to its containers.
+    /// A firewall of the node blocks the connections from the node to its containers, or from them to other machines.
     ClosedOutput,
 }
 

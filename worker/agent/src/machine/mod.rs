@@ -3,7 +3,7 @@
 //! - `procfs`: processes. `holder`: finds the process that has a port open. `port_owner`: checks that a port belongs to a
 //!   task. `foreign_ports`: remembers the ports of other programs.
 //! - `program`: runs `nft` and `ip`. `nft`, `iptables`: apply kernel rules. `packet_queue`: packets that wait for the
-//!   daemon. `alias_route`: the route for the addresses of callers.
+//!   daemon. `alias_route`: the route for the addresses of callers. `ruleset`: notices changes of the rules.
 //!
 //! Not here: which rules and ports a node needs (`mesh`, `runtime`).
 
@@ -16,6 +16,7 @@ pub mod packet_queue;
 pub mod port_owner;
 pub mod procfs;
 pub mod program;
+pub mod ruleset;
 
 use std::net::IpAddr;
 

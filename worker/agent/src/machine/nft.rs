@@ -4,7 +4,7 @@ use model::limits::MESH_LATE_RESPONSE_WAIT;
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 
-use super::program;
+use super::{program, ruleset};
 
 /// Returns a script that deletes a table if it exists.
 pub fn delete_table(family: &str, table: &str) -> String {
@@ -14,7 +14,9 @@ pub fn delete_table(family: &str, table: &str) -> String {
 
 /// Applies all rules of the script, or none of them after an error. The error text is shown to users.
 pub async fn apply(script: &str) -> anyhow::Result<()> {
-    program::run(Command::new("nft").args(["-f", "-"]).kill_on_drop(true), "nftables", script).await.map(drop)
+    program::run(Command::new("nft").args(["-f", "-"]).kill_on_drop(true), "nftables", script).await?;
+    ruleset::record_own_change();
+    Ok(())
 }
 
 /// Returns the definition of the timeout `late_responses`. With it, the kernel keeps the translation of a silent UDP flow for

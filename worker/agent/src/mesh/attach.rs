@@ -33,6 +33,7 @@ use super::redirect::ping::PingTargets;
 use super::redirect::rules::{
     self, CLOSED_PORT, ContainerRules, ControlGroup, ProcessRules, RedirectedProcess,
 };
+use crate::machine::ruleset::RulesetWatch;
 use crate::machine::{Bridge, nft};
 use crate::runtime::dns_config::NODE_DNS_PORT;
 
@@ -80,6 +81,7 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
     let mut has_seen_bridge = false;
     let mut applied = AppliedRules::default();
     let mut renew = false;
+    let mut ruleset = RulesetWatch::default();
     let mut table = inner.table.clone();
     let mut bridge = attached.bridge.clone();
     let mut processes = attached.processes.changed();
@@ -174,7 +176,8 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         };
         // The timeout covers changes without a notification, for example when a port becomes free, the machine gets
         // another DNS server, or a program that loads other firewall rules deletes the rules of this node.
-        renew = timeout(pause, changed).await.is_err();
+        renew =
+            timeout(pause, changed).await.is_err() && (ruleset.may_have_changed() || pause == ATTACH_RETRY);
     }
 }
 

@@ -107,7 +107,7 @@ async fn open_published(
             break Some(explain_holder(&inner, opening, &holder, &users));
         }
         // After an update from host mode to ingress mode, the old task still has the port, so the node keeps trying.
-        let is_of_task = inner.agent.host_ports().contains(&key);
+        let is_of_task = inner.agent.host_ports().iter().any(|own| (own.protocol, own.published) == key);
         let Err(error) = inner.listeners.open(id, || Ok(vec![bind().inspect(mark)?])) else { break None };
         if error.kind() != io::ErrorKind::AddrInUse {
             inner.problems.set_port(opening, Some(explain_error(&inner, &error, opening)));

@@ -36,6 +36,8 @@ const CONTROL_PORT: PublishedPort =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockedPacket {
     First,
+    /// The first packet, on its way to a container. Rules for input do not apply to it.
+    Forwarded,
     /// A response, or a later packet of the client.
     Later,
 }
@@ -99,22 +101,26 @@ impl PortProbe {
     ) -> anyhow::Result<ClosedPorts> {
         let interface = default_interface().await?;
         self.redirect(interface.clone().filter(|interface| !has_strict_source_check(interface))).await;
-        let mut closed = self.closed_for_strangers(address, &(ports - &self.restricted)).await?;
-        if closed.is_empty() && self.restricted.is_empty() {
-            return Ok(closed);
-        }
-
-        let text = restrictions::read_rules().await;
         let is_other_interface = |name: &str| {
             name != "lo"
                 && Some(name) != interface.as_deref()
                 && (name.ends_with(['+', '*']) || if_nametoindex(name).is_ok())
         };
+        if !self.restricted.is_empty() {
+            let text = restrictions::read_rules().await;
+            let rules = FirewallRules::parse(&text, &is_other_interface);
+            self.restricted.retain(|port| rules.restrict(*port));
+        }
+        let mut closed = self.closed_for_strangers(address, &(ports - &self.restricted)).await?;
+        if closed.is_empty() {
+            return Ok(closed);
+        }
+
+        let text = restrictions::read_rules().await;
         let rules = FirewallRules::parse(&text, &is_other_interface);
-        self.restricted.extend(closed.keys());
-        self.restricted.retain(|port| ports.contains(port) && rules.restrict(*port));
+        self.restricted.extend(closed.keys().filter(|port| rules.restrict(**port)));
         closed.retain(|port, packet| {
-            !self.restricted.contains(port) && (*packet == BlockedPacket::First || !rules.block_link_local())
+            !self.restricted.contains(port) && (*packet != BlockedPacket::Later || !rules.block_link_local())
         });
         Ok(closed)
     }
@@ -140,7 +146,9 @@ impl PortProbe {
                 && !responses.reached(Left, port);
             let loses_handshake = trace.reached(Acknowledged, port) && !trace.reached(Established, port);
             let later = (loses_response || loses_handshake).then_some(BlockedPacket::Later);
-            loses_request.then_some(BlockedPacket::First).or(later)
+            let first =
+                if trace.reached(Forwarded, port) { BlockedPacket::Forwarded } else { BlockedPacket::First };
+            loses_request.then_some(first).or(later)
         };
         Ok(ports.iter().filter_map(|port| Some((*port, blocked(*port)?))).collect())
     }

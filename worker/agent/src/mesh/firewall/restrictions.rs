@@ -17,6 +17,7 @@ const SOURCE_KEYS: [&str; 3] = ["saddr", "-s", "--src-range"];
 const SET_KEYS: [&str; 1] = ["--match-set"];
 const INTERFACE_KEYS: [&str; 3] = ["iif", "iifname", "-i"];
 const JUMP_KEYS: [&str; 4] = ["jump", "goto", "-j", "-g"];
+const NAT_KEYS: [&str; 4] = ["masquerade", "snat", "dnat", "redirect"];
 const LIMIT_KEYS: [&str; 3] = ["limit", "hashlimit", "--hitcount"];
 
 pub struct FirewallRules<'a> {
@@ -83,7 +84,8 @@ impl<'a> FirewallRules<'a> {
             target == Some(other.chain)
                 || rule.has(&["accept"]) && other.value(&JUMP_KEYS) == Some(rule.chain)
         };
-        let is_of_engine = rule.chain == "DOCKER";
+        // The engine adds several rules for the port of a container, some of them with a source address.
+        let is_of_engine = rule.chain == "DOCKER" || rule.has(&NAT_KEYS);
         !is_of_engine
             && [rule]
                 .into_iter()
@@ -182,6 +184,7 @@ mod tests {
     fn other_rules_do_not_excuse_a_closed_port() {
         for rules in [
             "-A INPUT -i eth0 -p tcp -m tcp --dport 80 -j ACCEPT",
+            "-A POSTROUTING -s 172.17.0.2/32 -d 172.17.0.2/32 -p tcp -m tcp --dport 80 -j MASQUERADE",
             "-A INPUT -p tcp --dport 80 -m limit --limit 3/min -j LOG",
             "-A INPUT -p tcp --dport 80 -j BANNED\n-A BANNED -s 192.0.2.8/32 -j REJECT",
             "-A DOCKER-USER ! -s 192.0.2.8/32 -i eth0 -j DROP",

@@ -23,6 +23,8 @@ const LAST_PACKET: &str = "tcp flags & (syn | rst) == 0";
 pub enum PacketStage {
     /// The packet has reached the rules for input.
     Routed,
+    /// The packet has reached the rules for forwarding, because a container has the port.
+    Forwarded,
     Passed,
     /// The node or a container has created a response.
     Answered,
@@ -60,7 +62,7 @@ impl PacketTrace {
 /// Returns the rules for packets from the address `probe`, and for their responses.
 pub fn rules(probe: Ipv4Addr, path: ResponsePath) -> String {
     let mut rules = String::new();
-    for stage in [Routed, Passed, Answered, Left, Acknowledged, Established] {
+    for stage in [Routed, Forwarded, Passed, Answered, Left, Acknowledged, Established] {
         for protocol in ["tcp", "udp"] {
             rules += &format!("set {stage:?}_{protocol} {{ type inet_service; flags dynamic; }}\n");
         }
@@ -69,6 +71,8 @@ pub fn rules(probe: Ipv4Addr, path: ResponsePath) -> String {
     #[rustfmt::skip]
     let chains = [ // stage, hook, priority, field with the address of the probe, protocol, condition, port, verdict
         (Routed,       "input",       FIRST, "saddr", "udp", "",           "th dport",     "accept"),
+        (Forwarded,    "forward",     FIRST, "saddr", "tcp", FIRST_PACKET, FORWARDED_PORT, "accept"),
+        (Forwarded,    "forward",     FIRST, "saddr", "udp", "",           FORWARDED_PORT, "accept"),
         (Passed,       "input",       LAST,  "saddr", "tcp", FIRST_PACKET, "th dport",     "accept"),
         (Passed,       "input",       LAST,  "saddr", "udp", "",           "th dport",     "drop"),
         (Passed,       "forward",     LAST,  "saddr", "tcp", FIRST_PACKET, FORWARDED_PORT, "accept"),

@@ -24,6 +24,7 @@ use super::address::sources;
 use super::container_list::list_filtered;
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::{isolation, metadata, names};
+use crate::machine::ruleset::RulesetWatch;
 use crate::machine::{Bridge, alias_route};
 use crate::runtime::RunError;
 
@@ -84,6 +85,7 @@ impl NodeNetwork {
         };
         if !is_known {
             self.isolate_containers(&bridge, &mut turn).await;
+            add_alias_route(&bridge).await;
         }
         Ok(NetworkHold {
             address: bridge.address,
@@ -105,6 +107,7 @@ impl NodeNetwork {
     /// container uses it, and renews the firewall rule that isolates its containers. Also does this as soon as
     /// `returned` reports that the engine is available again. Ends when the node stops.
     pub async fn follow(&self, mut returned: watch::Receiver<()>) {
+        let mut ruleset = RulesetWatch::default();
         loop {
             returned.mark_unchanged();
             let mut turn = self.turn.lock().await;
@@ -112,9 +115,11 @@ impl NodeNetwork {
             if let Ok(Some(bridge)) = self.find().await {
                 self.remove_unused().await;
                 if self.current_bridge.borrow().is_some() {
-                    // Apply the isolation rule again each time, because programs that load other firewall rules may
-                    // delete it.
-                    self.isolate_containers(&bridge, &mut turn).await;
+                    // Programs that load other firewall rules may delete the rules of this node.
+                    if ruleset.may_have_changed() || turn.is_some() {
+                        self.isolate_containers(&bridge, &mut turn).await;
+                    }
+                    add_alias_route(&bridge).await;
                 }
             }
             drop(turn);
@@ -173,13 +178,6 @@ impl NodeNetwork {
                 interface = bridge.interface,
                 error = format!("{error:#}"),
                 "could not open the firewall for the mesh"
-            );
-        }
-        if let Err(error) = alias_route::add_route(&bridge.interface).await {
-            debug!(
-                interface = bridge.interface,
-                error = format!("{error:#}"),
-                "could not add route for the addresses of callers"
             );
         }
         if let Some(error) = problem.as_ref().filter(|_| problem != *last_problem) {
@@ -243,6 +241,12 @@ impl NodeNetwork {
             format!("cannot create network {} for containers on cluster networks: {words}", self.name())
         };
         RunError::from(error).describe(what)
+    }
+}
+
+async fn add_alias_route(Bridge { interface, .. }: &Bridge) {
+    if let Err(error) = alias_route::add_route(interface).await {
+        debug!(interface, error = format!("{error:#}"), "could not add route for the addresses of callers");
     }
 }
 

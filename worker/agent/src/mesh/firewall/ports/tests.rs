@@ -35,8 +35,11 @@ async fn rules_before_the_routing_and_for_forwarded_ports_apply() {
     nft::apply(firewall).await.unwrap();
     let port = |port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None };
     let mut probe = PortProbe::create(NodeId(1)).await.unwrap();
-    let found = closed(&mut probe, Ipv4Addr::UNSPECIFIED.into(), &[80, 81, 82, 83].map(port).into()).await;
-    assert_eq!(found, [80, 82].map(port));
+    let found = probe.closed_ports(Ipv4Addr::UNSPECIFIED.into(), &[80, 81, 82, 83].map(port).into()).await;
+    assert_eq!(
+        found.unwrap(),
+        [(port(80), BlockedPacket::First), (port(82), BlockedPacket::Forwarded)].into()
+    );
 }
 
 #[tokio::test]
