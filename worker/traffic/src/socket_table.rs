@@ -10,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use model::object::ports::PortProtocol;
+use nix::sched::{CloneFlags, setns};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, setsockopt, socket, sockopt,
 };
@@ -24,6 +25,7 @@ const SOCKET_TABLE_BYTES_MAX: u64 = 16 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BoundSocket {
     pub address: IpAddr,
+    pub port: u16,
     pub inode: u64,
 }
 
@@ -151,7 +153,7 @@ fn read_response(mut messages: &[u8], sockets: &mut Vec<BoundSocket>) -> io::Res
     Ok(false)
 }
 
-/// Parses the address and the inode of a socket from an `inet_diag_msg`.
+/// Parses the address, the port and the inode of a socket from an `inet_diag_msg`.
 fn bound_socket(message: &[u8]) -> io::Result<BoundSocket> {
     let [family] = part(message, 0)?;
     let address = if i32::from(family) == AddressFamily::Inet as i32 {
@@ -159,7 +161,8 @@ fn bound_socket(message: &[u8]) -> io::Result<BoundSocket> {
     } else {
         IpAddr::from(part::<16>(message, 8)?).to_canonical()
     };
-    Ok(BoundSocket { address, inode: u32::from_ne_bytes(part(message, 68)?).into() })
+    let port = u16::from_be_bytes(part(message, 4)?);
+    Ok(BoundSocket { address, port, inode: u32::from_ne_bytes(part(message, 68)?).into() })
 }
 
 fn part<const BYTES: usize>(message: &[u8], at: usize) -> io::Result<[u8; BYTES]> {
@@ -189,13 +192,25 @@ pub fn open_ports(process: i64, protocol: PortProtocol, with_loopback: bool) -> 
 
 /// Like `open_ports`, with the address of each socket.
 pub fn open_addresses(process: i64, protocol: PortProtocol) -> Vec<SocketAddr> {
-    let read = if protocol == PortProtocol::Tcp { read_listeners } else { read_table };
-    let mut open = Vec::new();
-    for version in ["", "6"] {
-        let table = read(&format!("/proc/{process}/net/{protocol}{version}")).unwrap_or_default();
-        open.extend(with_ports(&table, protocol).map(|(port, socket)| SocketAddr::new(socket.address, port)));
-    }
-    open
+    let sockets = query_namespace(process, protocol).unwrap_or_else(|_| {
+        let read = if protocol == PortProtocol::Tcp { read_listeners } else { read_table };
+        let tables = ["", "6"].map(|version| read(&format!("/proc/{process}/net/{protocol}{version}")));
+        tables.iter().flatten().flat_map(|table| parse_table(table, protocol)).collect()
+    });
+    sockets.into_iter().map(|socket| SocketAddr::new(socket.address, socket.port)).collect()
+}
+
+/// Needs root. For each TCP table in `/proc`, the kernel would search all connections of the machine, which takes milliseconds.
+fn query_namespace(process: i64, protocol: PortProtocol) -> io::Result<Vec<BoundSocket>> {
+    let namespace = File::open(format!("/proc/{process}/ns/net"))?;
+    let work = || {
+        setns(namespace, CloneFlags::CLONE_NEWNET)?;
+        query(protocol, 0)
+    };
+    // The thread stays in the other namespace, so it must do no other work.
+    std::thread::scope(|scope| {
+        std::thread::Builder::new().spawn_scoped(scope, work)?.join().expect("the query does not panic")
+    })
 }
 
 /// Reads the heading and the listeners of a TCP table. They precede the connections, of which a server can have thousands.
@@ -213,12 +228,11 @@ fn read_table(path: &str) -> Option<String> {
 }
 
 fn listed(table: &str, protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
-    let sockets = with_ports(table, protocol).filter(|(found, _)| *found == port || port == 0);
-    sockets.map(|(_, socket)| socket).collect()
+    parse_table(table, protocol).filter(|socket| socket.port == port || port == 0).collect()
 }
 
-/// Parses a table from `/proc/net`. Returns each socket with its local port.
-fn with_ports(table: &str, protocol: PortProtocol) -> impl Iterator<Item = (u16, BoundSocket)> {
+/// Parses a table from `/proc/net`.
+fn parse_table(table: &str, protocol: PortProtocol) -> impl Iterator<Item = BoundSocket> {
     let socket = move |line: &str| {
         let mut fields = line.split_whitespace().skip(1);
         let local = fields.next()?;
@@ -228,7 +242,7 @@ fn with_ports(table: &str, protocol: PortProtocol) -> impl Iterator<Item = (u16,
         let is_bound = protocol != PortProtocol::Tcp || state == "0A";
         // The fields between the state and the inode are: queues, timer, retransmissions, user and timeout.
         let inode = fields.nth(5).filter(|_| is_bound)?.parse().ok()?;
-        Some((u16::from_str_radix(local_port, 16).ok()?, BoundSocket { address: ip(address)?, inode }))
+        Some(BoundSocket { address: ip(address)?, port: u16::from_str_radix(local_port, 16).ok()?, inode })
     };
     table.lines().skip(1).filter_map(socket)
 }
@@ -290,7 +304,7 @@ mod tests {
             for (protocol, port, descriptor) in sockets {
                 let link = std::fs::read_link(format!("/proc/self/fd/{descriptor}")).unwrap();
                 let inode = link.to_str().unwrap().trim_matches(|char: char| !char.is_ascii_digit());
-                let socket = BoundSocket { address: expected, inode: inode.parse().unwrap() };
+                let socket = BoundSocket { address: expected, port, inode: inode.parse().unwrap() };
                 // Check only that the list contains the socket. Other programs can use the same port at other
                 // addresses.
                 assert!(read_tables(protocol, port).contains(&socket), "{protocol} {address}");
@@ -326,6 +340,7 @@ mod tests {
         for (addresses, to, expected) in cases {
             let socket = |(inode, address): (usize, &&str)| BoundSocket {
                 address: address.parse().unwrap(),
+                port: 80,
                 inode: inode as u64,
             };
             let sockets: Vec<BoundSocket> = addresses.iter().enumerate().map(socket).collect();
@@ -341,13 +356,14 @@ mod tests {
             2: 00000000:0016 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 99 1 0000 100 0 0 10 0\n   \
             3: 00000000000000000000000001000000:0050 00000000000000000000000000000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 55 1 0000 100 0 0 10 0\n   \
             damaged\n";
-        let socket = |address: &str, inode| BoundSocket { address: address.parse().unwrap(), inode };
-        assert_eq!(listed(table, PortProtocol::Tcp, 8080), [socket("127.0.0.1", 12345)]);
-        assert_eq!(listed(table, PortProtocol::Tcp, 22), [socket("0.0.0.0", 99)]);
-        assert_eq!(listed(table, PortProtocol::Tcp, 80), [socket("::1", 55)]);
+        let socket =
+            |address: &str, port, inode| BoundSocket { address: address.parse().unwrap(), port, inode };
+        assert_eq!(listed(table, PortProtocol::Tcp, 8080), [socket("127.0.0.1", 8080, 12345)]);
+        assert_eq!(listed(table, PortProtocol::Tcp, 22), [socket("0.0.0.0", 22, 99)]);
+        assert_eq!(listed(table, PortProtocol::Tcp, 80), [socket("::1", 80, 55)]);
         assert_eq!(
             listed(table, PortProtocol::Udp, 8080),
-            [socket("127.0.0.1", 12345), socket("127.0.0.1", 777)]
+            [socket("127.0.0.1", 8080, 12345), socket("127.0.0.1", 8080, 777)]
         );
     }
 
