@@ -42,7 +42,9 @@ pub(super) async fn accept(shared: Arc<QuicShared>) {
     let join_connections = PermitPool::new(JOIN_CONNECTIONS_MAX, JOIN_CONNECTIONS_PER_ADDRESS_MAX);
     while let Some(incoming) = shared.endpoint.accept().await {
         let ip = incoming.remote_address().ip().to_canonical();
-        let Some(place) = handshakes.try_acquire(&ip) else {
+        let now = shared.clock.monotonic();
+        let is_due = shared.admission().admits(ip, now);
+        let Some(place) = is_due.then(|| handshakes.try_acquire(&ip)).flatten() else {
             incoming.ignore(); // a legitimate client retries
             continue;
         };
@@ -52,13 +54,15 @@ pub(super) async fn accept(shared: Arc<QuicShared>) {
             let _ = incoming.retry();
             continue;
         }
+        // Read the epoch before the handshake, which presents the current certificate of this node. If the node's
+        // identity changes during the handshake, the epoch changes, and `Peers::add` rejects the connection.
+        let epoch = shared.peers().epoch();
+        let accepted = incoming.accept();
+        shared.admission().record(now, shared.clock.monotonic());
+        let Ok(connecting) = accepted else { continue };
         let task = shared.clone();
         let join_connections = join_connections.clone();
         shared.tasks.spawn_until_stopped(async move {
-            // Read the epoch before the handshake, which presents the current certificate of this node. If the node's
-            // identity changes during the handshake, the epoch changes, and `Peers::add` rejects the connection.
-            let epoch = task.peers().epoch();
-            let Ok(connecting) = incoming.accept() else { return };
             let handshake = timeout(HANDSHAKE_ACCEPT_TIME_MAX, connecting).await;
             drop(place);
             match handshake {

@@ -55,7 +55,10 @@ pub(super) async fn dial(
             result = &mut first => break result,
             Some(result) = further.next() => break result,
             () = sleep_until(next), if begun < ATTEMPTS_MAX && next < give_up => {
-                further.push(attempt(shared.clone(), peer, lane));
+                // Gossip gets no further attempts. A peer that is only overloaded would have to answer all of them.
+                if shared.peers().is_awaited(peer.node, lane) {
+                    further.push(attempt(shared.clone(), peer, lane));
+                }
                 begun += 1;
             }
             () = sleep_until(give_up) => {

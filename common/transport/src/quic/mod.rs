@@ -3,7 +3,8 @@
 //!
 //! - `tls`: certificate checks and connection limits. `close`: reasons why connections are closed. `socket`: the UDP
 //!   socket, with simulated faults.
-//! - `dial`, `accept`: open and accept connections. `link`: one connection. `peers`: selects the connection to use.
+//! - `dial`, `accept`: open and accept connections. `admission`: limits the time for handshakes.
+//! - `link`: one connection. `peers`: selects the connection to use.
 //! - `proof`: verifies the identity of peers, and repeats this so that connections outlive their certificates.
 //! - `join`: requests of a node that has no certificate yet.
 //!
@@ -12,6 +13,7 @@
 //! peer is alive, and closes soon after the peer fails.
 
 mod accept;
+mod admission;
 mod close;
 mod dial;
 pub mod join;
@@ -40,12 +42,14 @@ use model::limits::{
 use model::object::{ClusterId, NodeId};
 use model::random::{Random, SystemRandom};
 use model::time::Clock;
+use nix::sys::socket::{setsockopt, sockopt};
 use quinn::{Runtime, TokioRuntime};
 use system::shutdown::BackgroundTasks;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::debug;
 
+use self::admission::HandshakeAdmission;
 use self::close::CloseReason;
 use self::link::PeerLink;
 use self::peers::{ConnectStep, DialState, Peers, unreachable};
@@ -66,6 +70,9 @@ const GOODBYE: Duration = Duration::from_millis(200);
 /// Minimum time between two stateless resets. After a restart, a node responds with a reset to packets of connections
 /// that it no longer knows.
 const RESET_INTERVAL: Duration = Duration::from_millis(1);
+/// Size of the kernel's buffer for incoming packets. The leader receives the responses of all nodes at once, and the default
+/// size only has room for about a hundred packets.
+const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 
 /// Address and timeouts of the QUIC transport.
 #[derive(Clone, Debug)]
@@ -128,6 +135,7 @@ struct QuicShared {
     /// Triggers an immediate check of all connections.
     check_now: Notify,
     peers: Mutex<Peers>,
+    admission: Mutex<HandshakeAdmission>,
     streams: mpsc::Sender<IncomingStream>,
     datagrams: mpsc::Sender<Datagram>,
 }
@@ -164,6 +172,7 @@ impl QuicTransport {
             key_lookup,
             check_now: Notify::new(),
             peers: Mutex::default(),
+            admission: Mutex::new(HandshakeAdmission::new()),
             streams,
             datagrams,
         });
@@ -249,6 +258,9 @@ impl Drop for QuicTransport {
 impl Transport for QuicTransport {
     fn open(&self, peer: Peer, kind: StreamKind) -> BoxFuture<'_, Result<TransportStream, TransportError>> {
         Box::pin(async move {
+            if matches!(kind, StreamKind::Raft | StreamKind::RaftAppend) {
+                self.shared.admission().add_raft_peer(peer);
+            }
             let mut link = self.shared.link_for(peer, kind).await?;
             // An unused connection can lead to a process that was killed, and a failed transfer is not repeated.
             let is_transfer = matches!(
@@ -318,6 +330,10 @@ impl Transport for QuicTransport {
 impl QuicShared {
     fn peers(&self) -> MutexGuard<'_, Peers> {
         self.peers.lock().expect("no holder panics")
+    }
+
+    fn admission(&self) -> MutexGuard<'_, HandshakeAdmission> {
+        self.admission.lock().expect("no holder panics")
     }
 
     fn own(&self) -> (NodeId, ClusterId) {
@@ -465,6 +481,10 @@ fn endpoint(
     config.cid_generator(|| Box::new(ConnectionIds));
     config.min_reset_interval(RESET_INTERVAL);
     let socket = UdpSocket::bind(listen).map_err(failed)?;
+    // Without root, the kernel reduces the size to its limit.
+    let _ = setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES);
+    #[cfg(target_os = "linux")]
+    let _ = setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES);
     let socket = TokioRuntime.wrap_udp_socket(socket).map_err(failed)?;
     let socket = Arc::new(FaultySocket { socket, faults });
     quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(TokioRuntime))

@@ -201,6 +201,11 @@ impl Peers {
         Ok(())
     }
 
+    /// Returns `true` if a caller waits for a connection to open a stream. Datagrams wait without a caller.
+    pub fn is_awaited(&self, node: NodeId, lane: Lane) -> bool {
+        self.slots.get(&(node, lane)).is_some_and(|slot| slot.state.receiver_count() > 0)
+    }
+
     /// Records the result of a connection attempt that was started because of `ConnectStep::Dial`.
     pub fn dialled(&mut self, peer: Peer, lane: Lane, result: Result<(), TransportError>, now: Monotonic) {
         let Some(slot) = self.slots.get_mut(&(peer.node, lane)) else { return };

@@ -186,6 +186,17 @@ async fn suspicion_does_not_affect_a_responsive_peer() {
 }
 
 #[tokio::test]
+async fn datagrams_start_no_parallel_handshakes() {
+    let (_root, a, b) = two_managers();
+    b.transport.faults().cut_all(true);
+    a.transport.datagram(b.peer, Bytes::from_static(b"ping"));
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(a.transport.shared.endpoint.stats().outgoing_handshakes, 1);
+    a.stop().await;
+    b.stop().await;
+}
+
+#[tokio::test]
 async fn a_dead_peer_costs_few_handshakes() {
     let (_root, a, b) = two_managers();
     b.transport.faults().cut_all(true);
