@@ -33,6 +33,7 @@ pub(super) struct LocalHealth {
     in_grace: bool,
     worst_lateness: Duration,
     late_at: Monotonic,
+    last_stall_at: Option<Monotonic>,
     /// Members that have not responded to a probe. The suspicion time is multiplied by their number, so at most
     /// `FACTOR_MAX` are stored. Any message from another node clears the list.
     unanswered: Vec<NodeId>,
@@ -66,6 +67,7 @@ impl LocalHealth {
             self.worst_lateness = lateness;
             self.late_at = now;
         }
+        self.last_stall_at = Some(now);
         self.stalls += 1;
         self.lost += lateness;
         if !self.in_grace {
@@ -94,6 +96,11 @@ impl LocalHealth {
     /// Returns `true` if so many members have not responded since the last message that this node is probably cut off.
     pub fn is_isolated(&self) -> bool {
         self.unanswered.len() == FACTOR_MAX as usize
+    }
+
+    /// Returns `true` if this node has recently woken up late.
+    pub fn is_overloaded(&self, now: Monotonic) -> bool {
+        self.last_stall_at.is_some_and(|at| now.since(at) < LATENESS_MEMORY)
     }
 
     /// Returns how long a suspicion lasts at the moment. It lasts longer than `suspicion`, the normal duration, if this
@@ -149,6 +156,7 @@ mod tests {
         health.detect_stall(at(10_085), Some(at(10_010)));
         assert_eq!(health.suspicion_time(S, at(10_085)), S * 3 / 2);
         assert_eq!(health.suspicion_time(S, at(14_000)), S, "the delay is forgotten");
+        assert_eq!([10_085, 14_000].map(|ms| health.is_overloaded(at(ms))), [true, false]);
         for node in 0..20 {
             health.probe_failed(NodeId(node % 10));
         }

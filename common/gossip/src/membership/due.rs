@@ -23,6 +23,7 @@ const PUSH_PERIOD: Duration = Duration::from_millis(50);
 /// compares its member list.
 const PUSH_ROUNDS: u32 = 3;
 const PUSH_ROUND_PERIOD: Duration = Duration::from_secs(1);
+const FEW_MEMBERS_MAX: usize = 16;
 pub(super) const GOODBYE_ROUNDS: u32 = 3;
 const GOODBYE_PERIOD: Duration = Duration::from_millis(40);
 pub(super) const COMPARE_PERIOD_MIN: Duration = Duration::from_millis(300);
@@ -110,7 +111,7 @@ impl GossipMembership {
 
     pub(super) fn arm(&mut self, task: PeriodicTask, after: Duration, now: Monotonic) {
         let pause = match task {
-            _ if now >= self.growing_until => Duration::ZERO,
+            _ if !self.is_paced(now) => Duration::ZERO,
             PeriodicTask::Gossip => self.gossip_pace.pause(now),
             PeriodicTask::Compare => self.compare_pace.pause(now),
             _ => Duration::ZERO,
@@ -121,6 +122,13 @@ impl GossipMembership {
             *armed = Some(at);
             self.timers.set(at, MembershipTimer::Periodic(task, at));
         }
+    }
+
+    /// Returns `true` if updates must spread slowly once they keep arriving. An overloaded node misses probes, which causes
+    /// further updates. In a small cluster, these cost little, and a delay would only slow down refutations.
+    fn is_paced(&self, now: Monotonic) -> bool {
+        now < self.growing_until
+            || self.foca.num_members() > FEW_MEMBERS_MAX && self.health.is_overloaded(now)
     }
 
     fn run_task(&mut self, task: PeriodicTask, now: Monotonic) {

@@ -51,7 +51,7 @@ use due::{COMPARE_PERIOD_MIN, GOODBYE_ROUNDS, JOIN_PERIOD_MIN, MembershipTimer, 
 
 /// Minimum size of an encoded member in bytes, to estimate how many members a packet can contain.
 const MEMBER_BYTES_MIN: usize = 8;
-/// Number of gossip rounds at full speed while the cluster grows, and the pause between further rounds. While many nodes
+/// Number of gossip rounds at full speed (see `is_paced`), and the pause between further rounds. While many nodes
 /// join, there are always updates, and slower messages carry them in fewer packets.
 const GOSSIP_BURST: u32 = 24;
 const SLOW_GOSSIP_PERIOD: Duration = Duration::from_secs(1);
@@ -129,8 +129,7 @@ pub struct GossipMembership {
     members_at_compare: usize,
     /// Time after which the next comparison is with a manager, because only managers send the list of removed nodes.
     manager_compare_at: Monotonic,
-    /// The two paces only apply until this time, shortly after the last new member. At other times, frequent updates are
-    /// suspicions and refutations, whose delay would let running nodes be declared down.
+    /// The cluster counts as growing until this time, shortly after the last new member.
     growing_until: Monotonic,
     gossip_pace: Pace,
     compare_pace: Pace,
