@@ -20,6 +20,9 @@ use crate::policy::other_schedulers::JobLabelSettings;
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
 
+/// How long the cluster continues to reject a removed node after all certificates of the node must have expired.
+pub const DENIED_AFTER_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     pub id: ClusterId,
@@ -65,6 +68,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Rejects the connections of a removed node until all its certificates have expired, and for `DENIED_AFTER_EXPIRY` longer.
+    pub fn deny(&mut self, node: NodeId, now: Timestamp) {
+        self.denied.retain(|_, until| *until > now);
+        self.denied.insert(node, now.plus(self.spec.node_certificate_expiry).plus(DENIED_AFTER_EXPIRY));
+    }
+
     /// Creates a cluster with the default settings.
     pub fn new(id: ClusterId, authority: Authority) -> Self {
         Self {

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use model::object::cluster::{Authority, EncryptionAtRest};
 use model::object::sensitive::Sensitive;
@@ -15,9 +14,6 @@ use model::time::Timestamp;
 use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::http::error::ApiError;
-
-/// How long the cluster continues to reject a removed node after all certificates of the node must have expired.
-const DENIED_AFTER_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Replaces the spec of a node. Rejects the demotion of a manager if the remaining managers would have no quorum.
 ///
@@ -84,8 +80,7 @@ fn quorum(members: usize) -> usize {
     members / 2 + 1
 }
 
-/// Removes a node from the cluster. The cluster rejects connections of this node until all its certificates have
-/// expired, and for `DENIED_AFTER_EXPIRY` longer.
+/// Removes a node from the cluster. The cluster rejects its connections from now on.
 pub fn remove_node(
     tables: &Tables,
     node: &Node,
@@ -103,9 +98,7 @@ pub fn remove_node(
     }
     let cluster = tables.cluster().ok_or_else(|| ApiError::internal("the cluster is not initialized yet"))?;
     let mut cluster = Cluster::clone(cluster);
-    cluster.denied.retain(|_, until| *until > now);
-    let until = now.plus(cluster.spec.node_certificate_expiry).plus(DENIED_AFTER_EXPIRY);
-    cluster.denied.insert(id, until);
+    cluster.deny(id, now);
     Ok(vec![
         ProposedChange::Node(ObjectWrite::Remove { id, read_at: node.meta.version }),
         ProposedChange::Cluster(ObjectWrite::update(cluster)),
@@ -204,6 +197,7 @@ const LOST_QUORUM_HINT: &str = "The only way to restore a swarm that has lost co
 mod tests {
     use super::*;
     use model::object::ClusterId;
+    use model::object::cluster::DENIED_AFTER_EXPIRY;
     use model::object::node::{ManagerRecord, NodeStatus};
     use store::{ClusterStore, Proposal};
 

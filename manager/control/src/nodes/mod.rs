@@ -1,9 +1,11 @@
 //! Decides whether each node is ready or down, and stores what the nodes report about themselves.
 //!
-//! `liveness` contains the rules, and `writes` turns their results into changes. Not here: promotions and demotions (`roles`).
+//! `liveness` contains the rules, and `writes` turns their results into changes. `abandoned` cleans up after failed joins.
+//! Not here: promotions and demotions (`roles`).
 //!
 //! This folder is pure.
 
+mod abandoned;
 pub mod health;
 pub mod liveness;
 pub(crate) mod problems;

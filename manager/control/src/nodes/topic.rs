@@ -15,6 +15,7 @@ use model::time::{Monotonic, Timestamp};
 use model::wire::session::GoodbyeReason;
 use store::{AppliedChange, Tables};
 
+use super::abandoned;
 use super::health::{ManagerProgress, NodeMeasurements};
 use super::liveness::{GossipState, LivenessTimeouts, NodeSignals};
 use super::self_doubt::SelfDoubt;
@@ -139,8 +140,9 @@ impl Topic for NodeControl {
             let witnesses_due = now.plus(patience.witness_timeout());
             self.wake.node_at(if Some(node) == doubted { at.min(witnesses_due) } else { at }, node);
         }
+        let updates = decision.changes.chunks(PROPOSAL_CHANGES_MAX).map(<[_]>::to_vec);
         ControlDecision {
-            proposals: decision.changes.chunks(PROPOSAL_CHANGES_MAX).map(<[_]>::to_vec).collect(),
+            proposals: updates.chain(abandoned::removal(tables, &self.decided, view.wall)).collect(),
             probes: [decision.probes, witnesses].concat(),
             reasons: decision.reasons.into_iter().map(ControlReason::NodeState).collect(),
             ..ControlDecision::default()
