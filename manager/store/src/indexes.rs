@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use model::object::ports::PortProtocol;
+use model::object::stack::STACK_LABEL;
 use model::object::{
     Attachment, LocalData, Network, NetworkId, Node, NodeId, Payload, PayloadId, PayloadKind, Service,
     ServiceId, Task, TaskId, TaskSlot, VolumeCopy, VolumeCopyId,
@@ -47,6 +48,8 @@ pub enum NameReference {
     MainService,
     Affinity,
     StackOnHostNetwork,
+    /// The stack to which the service belongs.
+    Stack,
 }
 
 const FIRST_TASK: TaskId = TaskId(u128::MIN);
@@ -201,7 +204,7 @@ impl StoreIndexes {
         kind: NameReference,
         name: &str,
     ) -> impl Iterator<Item = ServiceId> + use<> {
-        // Most clusters have no references, and the planner calls this function for each new task.
+        // Many clusters have no references, and the planner calls this function for each new task.
         if self.references.is_empty() {
             return Vec::new().into_iter();
         }
@@ -258,7 +261,8 @@ fn references(service: &Service) -> impl Iterator<Item = (NameReference, Arc<str
     let main = main_service_name(&spec.labels).map(|name| (NameReference::MainService, name));
     let stack = stack_on_host_network(spec).map(|name| (NameReference::StackOnHostNetwork, name.clone()));
     let in_rules = spec.policy().placement.rules.iter().flat_map(|rule| rule.full_names(&spec.labels));
-    let all = in_rules.map(|name| (NameReference::Affinity, name)).chain(main).chain(stack);
+    let own_stack = spec.labels.get(STACK_LABEL).map(|name| (NameReference::Stack, name.clone()));
+    let all = in_rules.map(|name| (NameReference::Affinity, name)).chain(main).chain(stack).chain(own_stack);
     all.filter(|_| !service.removed).map(|(kind, name)| (kind, key(&name), service.id))
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use model::object::stack::{STACK_LABEL, StackPayload};
 use model::object::{Network, Payload, Service};
 use store::Tables;
+use store::indexes::NameReference;
 
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
@@ -24,7 +25,7 @@ impl StackMembers {
     pub fn of(tables: &Tables, stack: &str) -> Self {
         let networks = tables.networks.iter().filter(|network| is_member(&network.spec.labels, stack));
         let payloads = tables.payloads.iter().filter(|payload| is_member(&payload.spec.labels, stack));
-        let services = tables.services.iter().filter(|service| !service.removed);
+        let services = tables.services_referring_to(NameReference::Stack, stack);
         let services = services.filter(|service| is_member(&service.spec().labels, stack));
         let mut members = Self {
             networks: networks.cloned().collect(),

@@ -10,6 +10,7 @@ use control::volumes::CopyUser;
 use model::object::writers::repository;
 use model::object::{Service, ServiceSpec, VolumeCopy};
 use store::Tables;
+use store::indexes::NameReference;
 
 use super::draft::StackDraft;
 use super::project::check_changes_are_kept;
@@ -40,7 +41,8 @@ impl StackDraft<'_> {
             return Ok(());
         }
         let is_pruned = |old: &Service| self.after.services.get(old.id).is_none_or(|now| now.removed);
-        let pruned = self.before.services.iter().filter(|old| !old.removed && is_pruned(old));
+        let pruned =
+            self.before.services_referring_to(NameReference::Stack, self.stack).filter(|old| is_pruned(old));
         pruned.filter(|old| repository(old.spec()) == repository(spec)).try_for_each(|old| {
             let mut renamed = ServiceSpec::clone(old.spec());
             renamed.task.container.mounts.clear();
