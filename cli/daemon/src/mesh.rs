@@ -5,12 +5,16 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent::agent::AgentHandle;
 use agent::mesh::{LocalTasks, Mesh, MeshSettings};
 use gossip::GossipHandle;
 use model::identity::TrafficIdentity;
 use model::object::NodeId;
+use model::rate_limit::Pace;
+use model::time::Clock;
+use system::clock::{SystemClock, wait_for_pace};
 use system::shutdown::BackgroundTasks;
 use tokio::process::Child;
 use traffic::process;
@@ -21,6 +25,11 @@ use super::args::{Args, LogFormat};
 use super::log;
 use super::running::NodeSetup;
 use super::state::NodeFile;
+
+/// Each update of the mesh copies all members. While a large cluster keeps changing, one update covers many events.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(2);
+const MEMBERS_PAUSE_MAX: Duration = Duration::from_millis(500);
+const MEMBERS_BURST: Duration = Duration::from_secs(2);
 
 const JSON_LOG: &str = "--json-log";
 const NEXT_VERSION: &str = "--simulate-next-version";
@@ -71,12 +80,20 @@ pub fn start(
 }
 
 async fn follow_members(gossip: GossipHandle, mesh: Mesh) {
-    let mut updates = gossip.subscribe();
+    let mut pace = Pace::new(MEMBERS_BURST);
     loop {
-        mesh.set_nodes(gossip.members().iter().map(|member| (member.id.peer(), member.state.is_active())));
+        // A new subscription skips the events that the list already contains.
+        let mut updates = gossip.subscribe();
+        let members = gossip.members();
+        mesh.set_nodes(members.iter().map(|member| (member.id.peer(), member.state.is_active())));
+        pace.record(
+            (PAUSE_PER_MEMBER * members.len() as u32).min(MEMBERS_PAUSE_MAX),
+            SystemClock.monotonic(),
+        );
         if updates.next().await.is_none() {
             return;
         }
+        wait_for_pace(&pace).await;
     }
 }
 

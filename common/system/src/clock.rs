@@ -1,5 +1,6 @@
 //! Reads the clocks of the machine. The types of times and the trait are in `model::time`.
 
+use model::rate_limit::Pace;
 use model::time::{Clock, Monotonic, Timestamp};
 
 /// The clocks of the machine.
@@ -18,5 +19,13 @@ impl Clock for SystemClock {
         // Use tokio's clock, so that it also stops in tests with paused time.
         static START: std::sync::OnceLock<tokio::time::Instant> = std::sync::OnceLock::new();
         Monotonic(START.get_or_init(tokio::time::Instant::now).elapsed())
+    }
+}
+
+/// Waits until `pace` permits the next action. Sets no timer if it already does.
+pub async fn wait_for_pace(pace: &Pace) {
+    let pause = pace.pause(SystemClock.monotonic());
+    if !pause.is_zero() {
+        tokio::time::sleep(pause).await;
     }
 }

@@ -44,8 +44,8 @@ impl SimulatedAuthority {
                 EffectEvent::ChallengeOffered { domain, challenge }
             }
             ControlEffect::ContinueOrder(domain) => {
-                let on_nodes = domains::table(&world.store.snapshot()).challenges;
-                assert_eq!(on_nodes[&domain].as_ref(), Some(&self.challenges[&domain]));
+                let on_nodes = domains::table(&world.store.snapshot()).domains;
+                assert_eq!(on_nodes[&*domain].challenge.as_ref(), Some(&self.challenges[&domain]));
                 let issued = IssuedCertificate {
                     pem: Sensitive::new(domain.clone()),
                     directory: String::new(),

@@ -26,7 +26,7 @@ use model::wire::attach::{AttachRequest, AttachResponse};
 use model::wire::blobs::{BlobRequest, BlobResponse};
 use model::wire::codec;
 use model::wire::evidence::WayBack;
-use model::wire::http::HttpTable;
+use model::wire::http::HttpTablePart;
 use model::wire::images::{
     ImagePlan, ImagePlanRequest, ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult,
     ImageTransferStart,
@@ -87,7 +87,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
         TrialRecord TrialMessage LeaseRequest LeaseResponse
         VolumeOrder VolumeReport VolumeTransferStart VolumeRecord BaseRecord
         ProjectArchive BlobRequest BlobResponse
-        HttpTable
+        HttpTablePart
         ImagePlanRequest ImagePlan ClientState
     }
     let types = SOURCES.iter().flat_map(|path| encodable_types(&folder().join("../..").join(path)));

@@ -23,6 +23,7 @@ use model::object::sensitive::SensitiveBytes;
 use model::object::{NodeDescription, NodeId, ServiceId};
 use model::random::Random;
 use model::wire::assignment::AssignmentUpdate;
+use model::wire::http::HttpTable;
 use model::wire::join::KnownManager;
 use model::wire::load::LoadReport;
 use model::wire::session::{ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage};
@@ -63,6 +64,9 @@ pub struct SessionState {
     /// Set if the managers reject this node because another machine already uses the same identity. Contains the
     /// address of the other machine.
     pub original: Option<String>,
+    /// `true` if a manager has rejected this node's connection or stream since the last session. The certificate of the
+    /// node can be the cause.
+    pub was_rejected: bool,
 }
 
 impl SessionState {
@@ -108,6 +112,8 @@ enum SessionEnd {
     Copy(String),
     /// The manager is not the leader, or gossip reports another leader. Contains the leader if it is known.
     Redirected(Option<Peer>),
+    /// The manager has rejected the connection, or has ended the stream without a response.
+    Rejected(String),
     Lost(String),
 }
 
@@ -137,7 +143,7 @@ impl LeaderSession {
                 None => SessionEnd::Lost("no manager is known".into()),
             };
             let was_established = self.state.send_if_modified(|state| state.leader.take().is_some());
-            let has_failed = !was_established && matches!(end, SessionEnd::Lost(_));
+            let has_failed = !was_established && matches!(end, SessionEnd::Lost(_) | SessionEnd::Rejected(_));
             skips_leader = leader.is_some() && has_failed;
             match end {
                 SessionEnd::Goodbye => return,
@@ -152,6 +158,10 @@ impl LeaderSession {
                     return;
                 }
                 SessionEnd::Redirected(leader) => hint = leader,
+                SessionEnd::Rejected(reason) => {
+                    debug!(manager = ?target, reason, "session rejected");
+                    self.state.send_if_modified(|state| !std::mem::replace(&mut state.was_rejected, true));
+                }
                 SessionEnd::Lost(reason) => debug!(manager = ?target, reason, "session lost"),
             }
             let pause_min = target.filter(|_| has_failed).map(|target| (self.retry_pause)(target.node));
@@ -185,7 +195,11 @@ impl LeaderSession {
             leader = wait_for_other_leader(&mut self.leader, target) => return SessionEnd::Redirected(Some(leader)),
         };
         backoff.reset();
-        self.state.send_modify(|state| (state.leader, state.unknown) = (Some(target.node), false));
+        self.state.send_modify(|state| {
+            state.leader = Some(target.node);
+            state.unknown = false;
+            state.was_rejected = false;
+        });
         let TransportStream { mut send, mut recv } = stream;
         let state = self.state.clone();
         let agent = self.agent.clone();
@@ -194,6 +208,8 @@ impl LeaderSession {
         let must_respond = Notify::new();
         let reading = async {
             let mut knows_routes = false;
+            // `None` after a part could not be read, because later parts depend on it.
+            let mut routes = Some(HttpTable::default());
             loop {
                 match read_known_message(&mut recv).await {
                     Ok(Some(ManagerMessage::Membership(membership))) => {
@@ -208,9 +224,14 @@ impl LeaderSession {
                     Ok(Some(ManagerMessage::HttpRoutes(sealed))) => {
                         let plain = key.decrypt(sealed.reveal()).ok().map(SensitiveBytes::new);
                         match plain.and_then(|plain| model::wire::codec::decode(plain.reveal()).ok()) {
-                            Some(table) => agent.set_routes(table),
+                            Some(part) => {
+                                if let Some(table) = routes.as_mut().and_then(|routes| routes.apply(part)) {
+                                    agent.set_routes(table);
+                                }
+                            }
                             None => {
-                                warn!(manager = ?target, "cannot read the routes, keeping the previous ones")
+                                warn!(manager = ?target, "cannot read the routes, keeping the previous ones");
+                                routes = None;
                             }
                         }
                         knows_routes = true;
@@ -345,13 +366,16 @@ async fn establish(
         Ok(Ok(stream)) => stream,
         // The peer has proved that it is a manager of this cluster, so the removal is genuine.
         Ok(Err(TransportError::Removed { .. })) => return Err(SessionEnd::Removed),
+        Ok(Err(error @ TransportError::Refused { .. })) => {
+            return Err(SessionEnd::Rejected(error.to_string()));
+        }
         Ok(Err(error)) => return Err(SessionEnd::Lost(error.to_string())),
         Err(_) => return Err(SessionEnd::Lost("timed out while connecting".into())),
     };
     match tokio::time::timeout(SESSION_CONNECT_WAIT, register(&mut stream, about, seal)).await {
         Ok(Ok(Ok(()))) => Ok(stream),
         Ok(Ok(Err(end))) => Err(end),
-        Ok(Err(error)) => Err(SessionEnd::Lost(Report(&error).to_string())),
+        Ok(Err(error)) => Err(SessionEnd::Rejected(Report(&error).to_string())),
         Err(_) => Err(SessionEnd::Lost("timed out while registering".into())),
     }
 }

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use model::limits::MESH_ACCEPT_PAUSE;
 use model::object::TaskId;
 use model::object::ports::PortProtocol;
+use model::wire::http::HttpTable;
 use system::frame::expect_message;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::Instant;
@@ -60,23 +61,29 @@ async fn follow_orders(
     let program = inner.program.clone();
     let pid = nix::unistd::getpid().as_raw();
     channel.send(&TrafficGreeting::Ready { node: inner.node, program, pid }, &[]).await?;
-    let mut change = MeshChange::default();
+    let mut pending = PendingTables::default();
     loop {
         // Unknown orders come from a newer daemon, which is about to replace this process.
         if let (Some(order), files) = channel.receive().await?
-            && let Err(error) = carry_out(inner, order, files, &mut change).await
+            && let Err(error) = carry_out(inner, order, files, &mut pending).await
         {
             warn!(%error, "traffic process cannot carry out an order");
         }
     }
 }
 
-/// `change` collects the parts of a change of the table.
+/// Collects the parts of changes until they are complete.
+#[derive(Default)]
+struct PendingTables {
+    change: MeshChange,
+    routes: HttpTable,
+}
+
 async fn carry_out(
     inner: &Arc<TrafficState>,
     order: TrafficOrder,
     files: Vec<OwnedFd>,
-    change: &mut MeshChange,
+    PendingTables { change, routes }: &mut PendingTables,
 ) -> io::Result<()> {
     match order {
         TrafficOrder::Attach => attach(inner, files)?,
@@ -94,9 +101,11 @@ async fn carry_out(
             inner.balancer.lock().failing.follow(&table, inner.balancer.now());
             divide_budgets(inner);
         }
-        TrafficOrder::Routes(table) => {
-            inner.http.set_table(table);
-            divide_budgets(inner);
+        TrafficOrder::Routes(part) => {
+            if let Some(table) = routes.apply(part) {
+                inner.http.set_table(table);
+                divide_budgets(inner);
+            }
         }
         TrafficOrder::Tasks(tasks) => set_tasks(inner, tasks),
         TrafficOrder::KeepTasks(kept) => {
@@ -140,7 +149,7 @@ async fn carry_out(
 
 fn divide_budgets(inner: &TrafficState) {
     let table = inner.table.borrow().clone();
-    let routes = inner.http.routes.borrow().table.routes.len();
+    let routes = inner.http.routes.borrow().count;
     // The clients of all routes count as one more service.
     inner.shares.divide(table.shared_services().count() + usize::from(routes > 0));
     inner.http.requests.divide(routes);

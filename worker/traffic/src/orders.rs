@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
-use std::sync::Arc;
 use std::time::Duration;
 
 use model::identity::TrafficIdentity;
@@ -14,7 +13,7 @@ use model::object::ports::PortProtocol;
 use model::object::{NodeId, ServiceId, TaskId};
 use model::policy::PerPort;
 use model::policy::connections::ProxyProtocol;
-use model::wire::http::HttpTable;
+use model::wire::http::HttpTablePart;
 use model::wire::mesh::{MeshRequest, MeshUpdate};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -98,8 +97,8 @@ pub enum TrafficOrder {
     Close(ListenerId),
     /// A newer process has the listeners. This process finishes its connections and exits.
     Retire,
-    /// Replaces the routes by domain, and the keys of these domains.
-    Routes(Arc<HttpTable>),
+    /// A part of a change of the routes by domain, and of the keys of these domains.
+    Routes(HttpTablePart),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

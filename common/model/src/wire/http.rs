@@ -1,20 +1,23 @@
 //! The routes and certificates with which every node serves HTTP and HTTPS.
 //!
-//! The leader sends the whole table after each change, encrypted like a secret. Nodes keep it only in memory.
+//! The leader sends the domains that have changed, encrypted like a secret. Nodes keep the table only in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::assignment::hash_words;
-use super::codec::is_default;
+use super::codec::{encoded_bytes, is_default};
 use crate::object::http::DomainChallenge;
 use crate::object::sensitive::Sensitive;
 use crate::object::{Cidr, NodeId, ServiceId};
 
 /// Port of the tasks if neither a setting nor the image selects one.
 pub const ROUTE_PORT_DEFAULT: u16 = 80;
+/// Size at which a part of a change is complete. Further domains follow in the next part.
+const PART_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpTable {
@@ -22,15 +25,34 @@ pub struct HttpTable {
     pub http_port: Option<u16>,
     pub https_port: Option<u16>,
     pub trusted_proxies: Vec<Cidr>,
-    /// Of the routes of a domain, the first one that matches applies.
-    pub routes: Vec<HttpRoute>,
-    /// The certificate chain and the private key of each domain, in PEM format.
-    pub certificates: BTreeMap<String, Sensitive>,
-    /// The domains that get their certificates from an ACME server, with the challenge that is in progress.
-    pub challenges: BTreeMap<String, Option<DomainChallenge>>,
+    /// The keys are domains, or patterns such as `*.example.com`.
+    pub domains: BTreeMap<Arc<str>, Arc<HttpDomain>>,
     /// The nodes whose health path fails, so that load balancers avoid them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub drained: BTreeSet<NodeId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HttpDomain {
+    /// The first route that matches applies.
+    pub routes: Vec<HttpRoute>,
+    /// The certificate chain and the private key, in PEM format.
+    pub certificate: Option<Sensitive>,
+    /// Set if the domain gets its certificate from an ACME server.
+    pub is_managed: bool,
+    pub challenge: Option<DomainChallenge>,
+}
+
+/// A part of the change from one table to the next.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HttpTablePart {
+    /// All settings, and some of the new and changed domains.
+    pub changed: HttpTable,
+    pub removed: Vec<Arc<str>>,
+    /// Set if the receiver must forget its domains before it applies this part.
+    pub clears: bool,
+    /// Set if the table is complete after this part.
+    pub is_last: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,8 +124,61 @@ pub struct RequestRate {
 }
 
 impl HttpTable {
+    pub fn routes(&self) -> impl Iterator<Item = &HttpRoute> {
+        self.domains.values().flat_map(|domain| &domain.routes)
+    }
+
+    pub fn routes_of(&self, service: ServiceId) -> impl Iterator<Item = &HttpRoute> {
+        self.routes().filter(move |route| route.service == service)
+    }
+
     pub fn services(&self) -> BTreeSet<ServiceId> {
-        self.routes.iter().map(|route| route.service).collect()
+        self.routes().map(|route| route.service).collect()
+    }
+
+    /// Returns the parts that convert `before` to this table. Without `before`, they replace any table.
+    pub fn parts_since(&self, before: Option<&Self>) -> Vec<HttpTablePart> {
+        let settings = || Self {
+            http_port: self.http_port,
+            https_port: self.https_port,
+            trusted_proxies: self.trusted_proxies.clone(),
+            domains: BTreeMap::new(),
+            drained: self.drained.clone(),
+        };
+        let mut part = HttpTablePart { changed: settings(), clears: before.is_none(), ..Default::default() };
+        let mut parts = Vec::new();
+        let mut bytes = 0;
+        // Both maps are sorted, so one pass finds all differences.
+        let mut known = before.into_iter().flat_map(|before| &before.domains).peekable();
+        for (name, domain) in &self.domains {
+            while let Some((removed, _)) = known.next_if(|(known, _)| *known < name) {
+                part.removed.push(removed.clone());
+            }
+            if known.next_if(|(known, _)| *known == name).is_some_and(|(_, known)| known == domain) {
+                continue;
+            }
+            if bytes >= PART_BYTES {
+                let next = HttpTablePart { changed: settings(), ..Default::default() };
+                parts.push(std::mem::replace(&mut part, next));
+                bytes = 0;
+            }
+            bytes += encoded_bytes(domain);
+            part.changed.domains.insert(name.clone(), domain.clone());
+        }
+        part.removed.extend(known.map(|(name, _)| name.clone()));
+        parts.push(HttpTablePart { is_last: true, ..part });
+        parts
+    }
+
+    /// Applies a part. Returns a copy of the table if it is complete.
+    pub fn apply(&mut self, part: HttpTablePart) -> Option<Self> {
+        let mut domains = if part.clears { BTreeMap::new() } else { std::mem::take(&mut self.domains) };
+        for name in &part.removed {
+            domains.remove(name);
+        }
+        domains.extend(part.changed.domains);
+        *self = Self { domains, ..part.changed };
+        part.is_last.then(|| self.clone())
     }
 }
 
@@ -120,5 +195,46 @@ impl HttpRoute {
                 PathMatch::Prefix => true,
                 PathMatch::Exact => rest.is_empty(),
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Each domain has a certificate with the given size.
+    fn table(sizes: impl IntoIterator<Item = (u16, usize)>) -> HttpTable {
+        let domain = |(name, bytes): (u16, usize)| {
+            let certificate = Some(Sensitive::new("x".repeat(bytes)));
+            (name.to_string().into(), Arc::new(HttpDomain { certificate, ..HttpDomain::default() }))
+        };
+        HttpTable { domains: sizes.into_iter().map(domain).collect(), ..HttpTable::default() }
+    }
+
+    fn any_table() -> impl Strategy<Value = HttpTable> {
+        let sizes = prop::collection::btree_map(0..8u16, prop::sample::select(vec![1, 2, PART_BYTES]), 0..6);
+        (sizes, any::<Option<u16>>()).prop_map(|(sizes, http_port)| HttpTable { http_port, ..table(sizes) })
+    }
+
+    #[test]
+    fn large_table_has_small_parts_and_a_change_only_contains_its_domain() {
+        let large = |count| table((0..count).map(|name| (name, 10 << 10)));
+        let sizes = large(2_000).parts_since(None).iter().map(encoded_bytes).max();
+        assert!(sizes < Some(2 * PART_BYTES), "{sizes:?}");
+        let parts = large(2_000).parts_since(Some(&large(1_999)));
+        assert_eq!(Vec::from_iter(parts.iter().map(|part| part.changed.domains.len())), [1]);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+        #[test]
+        fn parts_convert_one_table_to_the_other(before in any_table(), now in any_table(), is_known: bool) {
+            let parts = now.parts_since(is_known.then_some(&before));
+            let mut received = before.clone();
+            let complete = Vec::from_iter(parts.into_iter().filter_map(|part| received.apply(part)));
+            prop_assert!(complete == [now]);
+        }
     }
 }

@@ -74,7 +74,7 @@ pub enum ManagerMessage {
     Reported { number: u64 },
     /// Checks whether the node is alive, because gossip suspects a failure or the session was idle for a long time.
     Ping,
-    /// The encoded `HttpTable`, encrypted like a secret. It precedes the assignments that it belongs to. If the first
+    /// An encoded `HttpTablePart`, encrypted like a secret. It precedes the assignments that it belongs to. If the first
     /// assignments of a session arrive without it, there are no routes.
     HttpRoutes(SensitiveBytes),
 }

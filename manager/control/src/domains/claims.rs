@@ -18,7 +18,7 @@ use super::{RequestedRoute, SERVICE_ROUTES_MAX, has_labels, labels, settings, tr
 pub(super) const STACK_OWNER: &str = "stack ";
 
 /// Maximum number of routes in a cluster. Further routes are rejected, those of the newest services first.
-const ROUTES_MAX: usize = 2_000;
+pub(super) const ROUTES_MAX: usize = 2_000;
 /// Maximum number of routes of one sandboxed stack. Further routes are rejected, and do not count for `ROUTES_MAX`.
 const STACK_ROUTES_MAX: usize = 200;
 

@@ -13,12 +13,12 @@ use model::random::Random;
 use model::time::Timestamp;
 use store::Tables;
 
-use super::claims::STACK_OWNER;
+use super::claims::{ROUTES_MAX, STACK_OWNER};
 
-/// Maximum number of ordered certificates, which nodes receive in one message. Further domains get no certificate.
-const CERTIFICATES_MAX: usize = 250;
+/// Maximum number of ordered certificates. Further domains get no certificate.
+const CERTIFICATES_MAX: usize = ROUTES_MAX;
 /// With this number of certificates, sandboxed stacks get no further one. The rest is reserved for the admins.
-const UNRESERVED_CERTIFICATES_MAX: usize = 200;
+const UNRESERVED_CERTIFICATES_MAX: usize = CERTIFICATES_MAX - 200;
 /// Maximum size of an ordered chain with its key. A larger one counts as a failure.
 pub const CERTIFICATE_BYTES_MAX: usize = 10 << 10;
 /// Seconds between attempts. The last pause is repeated. Let's Encrypt permits five failures per domain and hour.

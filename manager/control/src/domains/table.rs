@@ -4,6 +4,7 @@
 //! reveal other secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use model::engine_api::http::{HttpRouteState, HttpRouteStatus, HttpStatus};
@@ -16,7 +17,7 @@ use model::object::{Service, TaskState};
 use model::policy::http_syntax::parse_users;
 use model::time::Timestamp;
 use model::wire::codec::encoded_bytes;
-use model::wire::http::{HttpTable, RouteSchemes};
+use model::wire::http::{HttpDomain, HttpTable, RouteSchemes};
 use store::Tables;
 use zeroize::Zeroizing;
 
@@ -24,8 +25,8 @@ use super::claims::{DomainClaims, find_secret};
 use super::{RequestedRoute, is_drained, orders, publisher, settings};
 use crate::boundary::{ObjectReference, may_use};
 
-/// Maximum size of the options of all routes, and of all certificates from secrets. With the ordered certificates, the
-/// table then fits into one message. Further routes are closed, and further certificates are not used.
+/// Maximum size of the options of all routes, and of all certificates from secrets. All routes of a domain then fit into
+/// one message. Further routes are closed, and further certificates are not used.
 const OPTIONS_BYTES_MAX: usize = 3 << 20;
 const SECRET_CERTIFICATES_BYTES_MAX: usize = 3 << 20;
 /// How much of each of the two limits above one sandboxed stack can use. The routes of admins come first.
@@ -42,28 +43,31 @@ struct CertificateStatus {
 
 /// Returns what all nodes receive.
 pub fn table(tables: &Tables) -> HttpTable {
-    let (claims, certificates) = resolve(tables);
+    let (claims, mut certificates) = resolve(tables);
     let Some(cluster) = tables.cluster().filter(|_| !claims.granted.is_empty()) else {
         return HttpTable::default();
     };
     let state = &cluster.http;
     let is_free = |port: &u16| publisher(tables, *port).is_none();
-    let challenge = |host: &String| tables.certificate(host).and_then(|managed| managed.challenge.clone());
+    let has_tls = !certificates.is_empty();
+    let managed = claims.managed_domains();
+    let mut routes: BTreeMap<String, Vec<_>> = BTreeMap::new();
+    for (_, RequestedRoute { route, .. }) in claims.granted {
+        routes.entry(route.host.clone()).or_default().push(route);
+    }
+    let domain = |(host, routes): (String, _)| {
+        let is_managed = managed.contains(&host);
+        let order = tables.certificate(&host).filter(|_| is_managed);
+        let challenge = order.and_then(|order| order.challenge.clone());
+        let certificate = certificates.remove(&host).and_then(|found| Some(found.current?.0));
+        (host.into(), Arc::new(HttpDomain { routes, certificate, is_managed, challenge }))
+    };
     HttpTable {
         http_port: Some(state.settings.http_port).filter(is_free),
-        https_port: Some(state.settings.https_port).filter(|port| is_free(port) && !certificates.is_empty()),
+        https_port: Some(state.settings.https_port).filter(|port| is_free(port) && has_tls),
         trusted_proxies: state.settings.trusted_proxies.clone(),
         drained: tables.nodes.iter().filter(|node| is_drained(node)).map(|node| node.id).collect(),
-        challenges: claims
-            .managed_domains()
-            .into_iter()
-            .map(|host| (host.clone(), challenge(&host)))
-            .collect(),
-        certificates: certificates
-            .into_iter()
-            .filter_map(|(host, found)| Some((host, found.current?.0)))
-            .collect(),
-        routes: claims.granted.into_iter().map(|(_, one)| one.route).collect(),
+        domains: routes.into_iter().map(domain).collect(),
     }
 }
 

@@ -47,7 +47,7 @@ fn routes(view: &TestView) -> String {
         let closed = if route.is_closed { " closed" } else { "" };
         format!("{}{} s{}:{}{closed}", route.host, route.path, route.service.0, route.port)
     };
-    table(&view.tables).routes.iter().map(describe).collect::<Vec<_>>().join(", ")
+    table(&view.tables).routes().map(describe).collect::<Vec<_>>().join(", ")
 }
 
 fn problem(view: &TestView, service: &str) -> String {
@@ -146,9 +146,11 @@ fn secrets_with_other_content_reach_neither_nodes_nor_users() {
     put(&mut view, 2, "host=b auth=secret:users com.docker.stack.namespace=shop", |_| ());
     assert_eq!(routes(&view), "a s1:80 closed, b s2:80");
     let sent = table(&view.tables);
-    assert_eq!((sent.routes[0].users.len(), sent.routes[1].users.len(), sent.certificates.len()), (0, 1, 0));
+    assert_eq!(Vec::from_iter(sent.routes().map(|route| route.users.len())), [0, 1]);
+    assert!(sent.domains.values().all(|domain| domain.certificate.is_none()));
     assert!(!format!("{:?}", status(&view.tables, NOW)).contains("hunter2"));
-    assert_eq!(sent.challenges.keys().collect::<Vec<_>>(), ["b"]);
+    let managed = sent.domains.iter().filter(|(_, domain)| domain.is_managed);
+    assert_eq!(Vec::from_iter(managed.map(|(name, _)| &**name)), ["b"]);
 }
 
 #[test]
@@ -223,7 +225,7 @@ fn traefik_middlewares_become_options_of_the_route() {
         middlewares.i.ipallowlist.sourcerange=10.0.0.0/8 middlewares.r.ratelimit.average=7";
     put(&mut view, 2, labels, |_| ());
     let sent = table(&view.tables);
-    let [plain, secure] = &sent.routes[..] else { panic!("{sent:?}") };
+    let [plain, secure] = Vec::from_iter(sent.routes())[..] else { panic!("{sent:?}") };
     assert_eq!(
         (plain.schemes, plain.redirects, secure.schemes),
         (RouteSchemes::Http, true, RouteSchemes::Https)
@@ -309,7 +311,7 @@ fn last_certificates_are_reserved_for_admins() {
         cluster.stack_access.sandboxed.insert("shop".into());
         cluster.http.owners = ["shop", "admin"].map(|name| (name.into(), format!("stack {name}"))).into();
     });
-    for number in 0..200 {
+    for number in 0..1_800 {
         assert!(due(&view.tables, "shop", NOW).is_some());
         let id = model::object::CertificateId(number);
         view.tables.set(

@@ -138,7 +138,7 @@ impl Sessions {
 
     /// Starts or stops accepting sessions. Sessions that were opened under the previous leadership are closed.
     pub fn set_lead(&self, lead: SessionLeadership) {
-        self.routes.invalidate();
+        self.routes.clear();
         let before = self.lead.send_replace(lead);
         self.addresses.lock().expect("no holder panics").clear();
         self.load.clear();
@@ -364,7 +364,7 @@ impl Sessions {
         (queries, mut responses): (watch::Sender<PendingProviderQueries>, mpsc::Receiver<SecretDriverResult>),
     ) -> Result<(), MessageError> {
         let mut sent = SentAssignments::default();
-        let mut sent_routes = None;
+        let mut sent_routes = Arc::<HttpTable>::default();
         let mut reported = 0;
         let mut dirty = DirtyAssignments::all();
         loop {
@@ -382,15 +382,16 @@ impl Sessions {
                     Some(_) => {}
                 }
             }
-            let routes = self.routes.get(&self.store);
-            if routes.as_ref().map(Arc::as_ptr) != sent_routes.as_ref().map(Arc::as_ptr) {
-                let none = encode(&HttpTable::default());
-                let sealed = seal
-                    .encrypt(routes.as_ref().map_or(&none[..], |table| table.reveal()), &mut SystemRandom);
-                let sealed = SensitiveBytes::new(sealed.map_err(|_| MessageError::Ended)?);
-                sent_routes = routes;
-                send_to(writer, &ManagerMessage::HttpRoutes(sealed)).await?;
+            let (routes, routes_due) = self.routes.get(&self.store, self.clock.monotonic());
+            if routes != sent_routes {
+                for part in routes.parts_since(Some(&sent_routes)) {
+                    let plain = SensitiveBytes::new(encode(&part));
+                    let sealed =
+                        seal.encrypt(plain.reveal(), &mut SystemRandom).map_err(|_| MessageError::Ended)?;
+                    send_to(writer, &ManagerMessage::HttpRoutes(SensitiveBytes::new(sealed))).await?;
+                }
             }
+            sent_routes = routes;
             let updates = if calls.resync.swap(false, Ordering::Relaxed) {
                 sent.resync(&tables, node)
             } else {
@@ -419,6 +420,7 @@ impl Sessions {
             let mut is_answered = true;
             tokio::select! {
                 () = calls.wake.notified() => is_answered = false,
+                () = tokio::time::sleep(routes_due.unwrap_or_default()), if routes_due.is_some() => is_answered = false,
                 Some((key, answer)) = responses.recv() => sent.provider_responded(key, answer),
             }
             while let Ok((key, answer)) = responses.try_recv() {

@@ -53,7 +53,7 @@ impl AgentHandle {
                 RuntimeKind::Fake | RuntimeKind::Attachment => return None,
             };
             let service = desired.assigned.service;
-            let routes = http.routes.iter().filter(|route| route.service == service);
+            let routes = http.routes_of(service);
             let routed = routes.map(|route| {
                 // The image of a new task can expose another port, which the route only uses after this task has passed its check.
                 let checked = status.route.filter(|_| route.uses_exposed_port).map(|check| check.port);

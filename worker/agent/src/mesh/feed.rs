@@ -7,10 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::object::TaskId;
+use model::rate_limit::Pace;
+use model::time::Clock;
 use model::wire::http::HttpTable;
 use model::wire::mesh::MeshUpdate;
+use system::clock::{SystemClock, wait_for_pace};
 use tokio::sync::watch;
 use traffic::orders::{LocalTask, TaskLocation, TrafficOrder};
 use traffic::table::MeshTable;
@@ -20,6 +24,10 @@ use super::{KnownNodes, MeshState};
 
 /// Maximum number of services, endpoints or tasks in one order.
 const ORDER_ITEMS_MAX: usize = 1_000;
+/// Both processes read all services for each round of orders. If a large table keeps changing, one round covers many changes.
+const ROUND_PAUSE_PER_SERVICE: Duration = Duration::from_micros(150);
+const ROUND_PAUSE_MAX: Duration = Duration::from_millis(250);
+const ROUND_BURST: Duration = Duration::from_secs(2);
 
 /// An order and its files.
 pub(super) type PreparedOrder = (TrafficOrder, Arc<Vec<OwnedFd>>);
@@ -34,6 +42,7 @@ pub(super) struct OrderFeed {
     listeners: (watch::Receiver<ListenerFiles>, ListenerFiles),
     /// Whether a manager had responded when all tasks were last sent. `None` before they were sent.
     sent_tasks: Option<bool>,
+    pace: Pace,
 }
 
 impl OrderFeed {
@@ -47,11 +56,13 @@ impl OrderFeed {
             locations: (inner.locations.subscribe(), BTreeMap::new()),
             listeners: (inner.listeners.subscribe(), open),
             sent_tasks: None,
+            pace: Pace::new(ROUND_BURST),
         }
     }
 
     /// Waits until `next_orders` may return orders. Cancel safe.
     pub async fn changed(&mut self, inner: &MeshState) {
+        wait_for_pace(&self.pace).await;
         tokio::select! {
             () = inner.agent.mesh_tasks_changed() => {}
             () = inner.agent.wait_for_mesh(), if self.table.1.is_none() => {}
@@ -79,6 +90,11 @@ impl OrderFeed {
         let mut orders = Vec::new();
         self.add_nodes(&mut orders);
         self.add_table(inner, &mut orders);
+        let services = self.table.1.as_ref().map_or(0, |table| table.shared_services().count());
+        self.pace.record(
+            (ROUND_PAUSE_PER_SERVICE * services as u32).min(ROUND_PAUSE_MAX),
+            SystemClock.monotonic(),
+        );
         self.add_routes(&mut orders);
         self.add_tasks(inner, &mut orders);
         let mut changed = changed_entries(&self.containers.1, &containers);
@@ -142,11 +158,12 @@ impl OrderFeed {
         if self.table.1.is_none() || self.routes.1.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &routes)) {
             return;
         }
+        let before = self.routes.1.replace(routes.clone());
+        orders.extend(routes.parts_since(before.as_deref()).into_iter().map(TrafficOrder::Routes));
         // A route makes the tasks of its service reachable, so `add_tasks` must check all of them.
-        if self.routes.1.replace(routes.clone()).unwrap_or_default().services() != routes.services() {
+        if before.unwrap_or_default().services() != routes.services() {
             self.sent_tasks = None;
         }
-        orders.push(TrafficOrder::Routes(routes));
     }
 
     fn add_tasks(&mut self, inner: &MeshState, orders: &mut Vec<TrafficOrder>) {
@@ -160,9 +177,9 @@ impl OrderFeed {
         }
         orders.extend(in_parts(&tasks, TrafficOrder::Tasks));
         // `survey` finds the locations of the tasks that can receive connections.
-        let routes = self.routes.1.as_ref().map_or(&[][..], |table| &table.routes);
         let is_reachable = |task: &LocalTask| {
-            let is_routed = || routes.iter().any(|route| route.service == task.service);
+            let is_routed =
+                || self.routes.1.iter().any(|table| table.routes_of(task.service).next().is_some());
             task.has_started
                 && (!task.published.is_empty() || !task.client.networks.is_empty() || is_routed())
         };

@@ -229,7 +229,7 @@ impl Mesh {
     /// Returns the responses to HTTP requests since the traffic process was started, or `None` without routes or a
     /// response.
     pub(crate) async fn responses(&self) -> Option<ResponsesByVersion> {
-        if self.0.agent.shared.http.borrow().routes.is_empty() {
+        if self.0.agent.shared.http.borrow().domains.is_empty() {
             return None;
         }
         self.0.agent.shared.traffic().ask(TrafficRequest::Responses).await
@@ -237,7 +237,7 @@ impl Mesh {
 
     /// Returns the results of the HTTP requests since the last call, by `HttpRoute::key`.
     pub(crate) async fn route_results(&self) -> BTreeMap<u64, RequestsByClient> {
-        if self.0.agent.shared.http.borrow().routes.is_empty() {
+        if self.0.agent.shared.http.borrow().domains.is_empty() {
             return BTreeMap::new();
         }
         self.0.agent.shared.traffic().ask(TrafficRequest::RouteResults).await.unwrap_or_default()

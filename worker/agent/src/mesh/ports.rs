@@ -13,7 +13,10 @@ use std::time::Duration;
 use model::backoff::Backoff;
 use model::object::ports::PortProtocol;
 use model::policy::connections::HOST_IP_LABEL;
+use model::rate_limit::Pace;
+use model::time::Clock;
 use model::wire::http::HttpTable;
+use system::clock::{SystemClock, wait_for_pace};
 use system::shutdown::BackgroundTasks;
 use tokio::net::TcpSocket;
 use traffic::marks::mark;
@@ -33,6 +36,9 @@ const MESH_BACKLOG_MAX: u32 = 4096;
 const MESH_LISTEN_RETRY_MIN: Duration = Duration::from_millis(200);
 /// Maximum pause between attempts to listen on a published port.
 const MESH_LISTEN_RETRY_MAX: Duration = Duration::from_secs(10);
+/// Each round compares all ports and routes. If they keep changing in a large cluster, one round covers many changes.
+const ROUND_PAUSE_PER_PORT: Duration = Duration::from_micros(200);
+const ROUND_BURST: Duration = Duration::from_secs(2);
 
 /// Opens and closes listeners so that they match the published ports of the known services, and the ports of routes.
 pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
@@ -41,11 +47,16 @@ pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
     let mut table = inner.table.clone();
     let mut routes = inner.agent.shared.http.subscribe();
     let foreign = Arc::new(ForeignPorts::load(inner.state_dir.join("foreign-ports")));
+    let mut pace = Pace::new(ROUND_BURST);
     let mut opening: BTreeMap<PublishedPort, (PortUsers, BackgroundTasks)> = BTreeMap::new();
     loop {
         let services = table.borrow_and_update().clone();
         let http = routes.borrow_and_update().clone();
         let wanted = wanted_ports(&services, &http);
+        pace.record(
+            ROUND_PAUSE_PER_PORT * (wanted.len() + http.domains.len()) as u32,
+            SystemClock.monotonic(),
+        );
         let outdated: BTreeMap<_, _>;
         (opening, outdated) =
             opening.into_iter().partition(|(port, (users, _))| wanted.get(port) == Some(users));
@@ -71,6 +82,7 @@ pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
             Ok(()) = routes.changed() => {}
             else => return,
         }
+        wait_for_pace(&pace).await;
     }
 }
 
@@ -78,7 +90,7 @@ fn wanted_ports(table: &MeshTable, http: &HttpTable) -> BTreeMap<PublishedPort, 
     let user = |id| (id, table.service(id).map_or(0, |known| known.service.force_update));
     let published = table.published().into_iter().map(|(port, service)| (port, [user(service)].into()));
     let of_routes = http.http_port.into_iter().chain(http.https_port).map(|port| {
-        let users = http.routes.iter().map(|route| user(route.service)).collect();
+        let users = http.routes().map(|route| user(route.service)).collect();
         (PublishedPort { protocol: PortProtocol::Tcp, port, address: None }, users)
     });
     published.chain(of_routes).collect()

@@ -18,6 +18,7 @@ struct SimulatedManager {
     /// The current leader according to gossip.
     leader: watch::Sender<Option<Peer>>,
     load: watch::Sender<Option<LoadReport>>,
+    state: watch::Receiver<SessionState>,
     /// The session ends when these senders are dropped.
     _watches: (watch::Sender<NodeAnnouncement>, watch::Sender<Option<GoodbyeReason>>),
     tasks: BackgroundTasks,
@@ -42,13 +43,14 @@ impl SimulatedManager {
         let (leader, leader_reader) = watch::channel(Some(peer));
         let (goodbye, goodbye_reader) = watch::channel(None);
         let (load, load_reader) = watch::channel(None);
+        let (state_writer, state) = watch::channel(SessionState::default());
         let session = LeaderSession {
             open,
             announcement: about_reader,
             leader: leader_reader,
             managers: Arc::new(move || vec![peer]),
             retry_pause: Box::new(|_| Duration::ZERO),
-            state: watch::Sender::default(),
+            state: state_writer,
             goodbye: goodbye_reader,
             agent: world.agent.clone(),
             load: load_reader,
@@ -57,7 +59,7 @@ impl SimulatedManager {
         };
         let tasks = BackgroundTasks::new();
         tasks.spawn_until_stopped(session.run());
-        Self { streams, leader, load, _watches: (about, goodbye), tasks }
+        Self { streams, leader, load, state, _watches: (about, goodbye), tasks }
     }
 
     /// Accepts the next session of the node and returns its stream.
@@ -142,6 +144,20 @@ async fn an_unreachable_leader_does_not_keep_a_node_from_other_managers() {
         tried.push(peer.node.0);
     }
     assert!(tried.windows(2).all(|two| two != [66, 66]), "{tried:?}");
+    manager.tasks.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn silence_of_a_manager_is_no_rejection() {
+    let world = AgentFixture::new(&[]);
+    let mut manager = SimulatedManager::start(&world);
+    let _unanswered = manager.streams.recv().await.unwrap();
+    let second = manager.streams.recv().await.unwrap();
+    assert!(!manager.state.borrow().was_rejected);
+    drop(second);
+    manager.state.wait_for(|state| state.was_rejected).await.unwrap();
+    let _stream = manager.session().await;
+    manager.state.wait_for(|state| !state.was_rejected).await.unwrap();
     manager.tasks.stop().await;
 }
 

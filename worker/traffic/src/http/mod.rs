@@ -81,7 +81,7 @@ impl HttpServer {
         }
     }
 
-    pub fn set_table(&self, table: Arc<HttpTable>) {
+    pub fn set_table(&self, table: HttpTable) {
         let index = RouteIndex::new(table, &self.routes.borrow());
         self.routes.send_replace(Arc::new(index));
     }

@@ -8,7 +8,7 @@ use model::object::ServiceId;
 use model::policy::http_syntax::wildcard_of;
 use model::rate_limit::{RateLimiter, client_network};
 use model::time::Clock;
-use model::wire::http::{HttpRoute, HttpTable};
+use model::wire::http::{HttpDomain, HttpRoute, HttpTable};
 use system::clock::SystemClock;
 use transport::domain_tls::DomainTls;
 
@@ -19,10 +19,18 @@ const RATE_CLIENTS_MAX: usize = 4_096;
 
 #[derive(Default)]
 pub struct RouteIndex {
-    pub table: Arc<HttpTable>,
-    routes: HashMap<String, Vec<Arc<ServedRoute>>>,
-    certificates: HashMap<String, DomainTls>,
+    pub table: HttpTable,
+    /// The number of routes.
+    pub count: usize,
+    domains: HashMap<Arc<str>, Arc<ServedDomain>>,
     ports: BTreeSet<(ServiceId, u16)>,
+}
+
+#[derive(Default)]
+struct ServedDomain {
+    source: Arc<HttpDomain>,
+    routes: Vec<Arc<ServedRoute>>,
+    tls: Option<DomainTls>,
 }
 
 pub struct ServedRoute {
@@ -32,33 +40,27 @@ pub struct ServedRoute {
 }
 
 impl RouteIndex {
-    pub fn new(table: Arc<HttpTable>, before: &Self) -> Self {
-        let mut routes: HashMap<String, Vec<Arc<ServedRoute>>> = HashMap::new();
-        for route in &table.routes {
-            let known =
-                before.routes.get(&route.host).into_iter().flatten().find(|known| known.route == *route);
-            let served = known.cloned().unwrap_or_else(|| Arc::new(ServedRoute::new(route.clone())));
-            routes.entry(route.host.clone()).or_default().push(served);
-        }
-        let certificates = table.certificates.iter().filter_map(|(host, pem)| {
-            let known =
-                before.certificates.get(host).filter(|_| before.table.certificates.get(host) == Some(pem));
-            Some((host.clone(), known.cloned().or_else(|| DomainTls::from_pem(pem.reveal()))?))
-        });
-        let open = table.routes.iter().filter(|route| !route.is_closed);
-        let certificates = certificates.collect();
+    pub fn new(table: HttpTable, before: &Self) -> Self {
+        let served = |(name, source): (&Arc<str>, &Arc<HttpDomain>)| {
+            let known = before.domains.get(name).cloned().unwrap_or_default();
+            let is_same = known.source == *source;
+            (name.clone(), if is_same { known } else { Arc::new(ServedDomain::new(source.clone(), &known)) })
+        };
+        let domains = table.domains.iter().map(served).collect();
+        let open = table.routes().filter(|route| !route.is_closed);
         let ports = open.map(|route| (route.service, route.port)).collect();
-        Self { table, routes, certificates, ports }
+        Self { count: table.routes().count(), table, domains, ports }
     }
 
     /// Returns the first route that matches. A wildcard only applies to domains without routes of their own.
     pub fn find(&self, host: &str, is_https: bool, path: &str) -> Option<&Arc<ServedRoute>> {
-        let routes = self.routes.get(host).or_else(|| self.routes.get(&wildcard_of(host)?))?;
-        routes.iter().find(|served| served.route.matches(is_https, path))
+        let domain = self.domains.get(host).or_else(|| self.domains.get(&*wildcard_of(host)?))?;
+        domain.routes.iter().find(|served| served.route.matches(is_https, path))
     }
 
     pub fn certificate(&self, domain: &str) -> Option<DomainTls> {
-        self.certificates.get(domain).or_else(|| self.certificates.get(&wildcard_of(domain)?)).cloned()
+        let of = |name: &str| self.domains.get(name)?.tls.clone();
+        of(domain).or_else(|| of(&wildcard_of(domain)?))
     }
 
     /// Returns `true` if a route leads to this port of the service, so that other nodes may connect to it.
@@ -70,6 +72,18 @@ impl RouteIndex {
     pub fn is_https_port(&self, port: u16) -> Option<bool> {
         let is_https = self.table.https_port == Some(port);
         (is_https || self.table.http_port == Some(port)).then_some(is_https)
+    }
+}
+
+impl ServedDomain {
+    fn new(source: Arc<HttpDomain>, before: &Self) -> Self {
+        let served = |route: &HttpRoute| {
+            let known = before.routes.iter().find(|known| known.route == *route);
+            known.cloned().unwrap_or_else(|| Arc::new(ServedRoute::new(route.clone())))
+        };
+        let known = before.tls.clone().filter(|_| before.source.certificate == source.certificate);
+        let tls = known.or_else(|| DomainTls::from_pem(source.certificate.as_ref()?.reveal()));
+        Self { routes: source.routes.iter().map(served).collect(), tls, source }
     }
 }
 

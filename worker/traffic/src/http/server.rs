@@ -189,7 +189,7 @@ pub(super) async fn find_challenge(
     token: Option<&str>,
 ) -> Option<DomainChallenge> {
     let find = |routes: &RouteIndex| {
-        let challenge = routes.table.challenges.get(domain)?.as_ref();
+        let challenge = routes.table.domains.get(domain).filter(|known| known.is_managed)?.challenge.as_ref();
         Some(challenge.filter(|challenge| token.is_none_or(|token| token == challenge.token)).cloned())
     };
     let mut routes = inner.http.routes.subscribe();

@@ -43,7 +43,7 @@ impl TaskRunner {
             loop {
                 let mut ports = published.clone();
                 let table = http.borrow_and_update().clone();
-                let routes = table.routes.iter().filter(|route| route.service == service);
+                let routes = table.routes_of(service);
                 ports.extend(routes.map(|route| (PortProtocol::Tcp, route.port)));
                 if ports.is_empty() {
                     // Wait for a change of the HTTP routes, because a service can get a route while its

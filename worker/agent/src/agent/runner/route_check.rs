@@ -64,11 +64,7 @@ impl TaskRunner {
 impl CheckedTask {
     async fn next_result(self, known: Option<RouteCheck>) -> RouteCheck {
         let mut http = self.agent.http.subscribe();
-        if http
-            .wait_for(|table| table.routes.iter().any(|route| route.service == self.service))
-            .await
-            .is_err()
-        {
+        if http.wait_for(|table| table.routes_of(self.service).next().is_some()).await.is_err() {
             return pending().await;
         }
         let addresses = loop {
@@ -102,7 +98,7 @@ impl CheckedTask {
         addresses: &TaskAddresses,
     ) -> BTreeMap<u16, &'a HttpRoute> {
         let exposed = addresses.exposed_port.unwrap_or(ROUTE_PORT_DEFAULT);
-        let routes = table.routes.iter().filter(|route| route.service == self.service);
+        let routes = table.routes_of(self.service);
         let port = |route: &HttpRoute| {
             let earlier = self.agent.table().assigned.mesh().earlier_port(self.service, self.id, route.port);
             earlier.unwrap_or(if route.uses_exposed_port { exposed } else { route.port })

@@ -12,7 +12,7 @@ use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use model::object::http::DomainChallenge;
 use model::object::sensitive::Sensitive;
-use model::wire::http::{HttpRoute, HttpTable, RequestRate};
+use model::wire::http::{HttpDomain, HttpRoute, HttpTable, RequestRate};
 
 use super::*;
 
@@ -72,7 +72,11 @@ fn route(host: &str, path: &str) -> HttpRoute {
 /// Starts a node with these routes to a service with one task on each simulated node. Returns the port for HTTP.
 async fn start(nodes: &[PeerBehaviour], routes: Vec<HttpRoute>) -> (MeshFixture, u16) {
     let (mut scene, port) = (MeshFixture::new(nodes), free_port().await);
-    scene.world.agent.set_routes(HttpTable { http_port: Some(port), routes, ..HttpTable::default() });
+    let mut table = HttpTable { http_port: Some(port), ..HttpTable::default() };
+    for route in routes {
+        Arc::make_mut(table.domains.entry(route.host.as_str().into()).or_default()).routes.push(route);
+    }
+    scene.world.agent.set_routes(table);
     let endpoints = (1..=nodes.len() as u128).map(|number| endpoint(number, 1, number, false));
     scene.assign(vec![RoutedService { ports: Vec::new(), ..service(1, 0) }], endpoints.collect());
     (scene, port)
@@ -108,7 +112,11 @@ async fn only_a_few_requests_of_a_client_wait_for_a_challenge() {
     let (scene, port) = start(&[PeerBehaviour::ServesHttp], Vec::new()).await;
     let table = |challenge| HttpTable {
         http_port: Some(port),
-        challenges: [("a".to_owned(), challenge)].into(),
+        domains: [(
+            "a".into(),
+            Arc::new(HttpDomain { is_managed: true, challenge, ..HttpDomain::default() }),
+        )]
+        .into(),
         ..HttpTable::default()
     };
     scene.world.agent.set_routes(table(None));
