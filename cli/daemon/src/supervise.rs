@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossip::{GossipEvent, GossipUpdate};
+use gossip::{GossipEvent, GossipSubscription, GossipUpdate};
 use model::backoff::Backoff;
 use model::identity::NodeIdentity;
 use model::limits::{DESCRIBE_PERIOD, RENEW_RETRY_MAX, RENEW_RETRY_MIN};
@@ -58,7 +58,7 @@ pub async fn supervise(running: Arc<RunningNode>, stop_orders: mpsc::Sender<Node
     } else {
         running.identity().renew_at(&mut SystemRandom)
     };
-    let mut stranded = SessionOutage::new(running.setup.clock.monotonic());
+    let mut stranded = SessionOutage::new();
     loop {
         let state = session.borrow_and_update().clone();
         if state.removed {
@@ -78,10 +78,12 @@ pub async fn supervise(running: Arc<RunningNode>, stop_orders: mpsc::Sender<Node
             Ok(()) if now >= renew_at => renew(&running, state.leader).await,
             settled => settled,
         };
-        let try_in = stranded.until_next_request(state.leader.is_some(), running.setup.clock.monotonic());
+        // After an outage, the requests of all nodes would overload the managers. Only a rejection is a reason to renew.
+        let is_stranded = state.leader.is_none() && state.was_rejected;
+        let try_in = stranded.until_next_request(is_stranded, running.setup.clock.monotonic());
         if try_in.is_zero() {
-            // This node has had no session with the leader for some time. Request a new certificate: the managers may
-            // reject the current one, for example after a CA rotation, but still accept its key for a renewal.
+            // The managers may reject the current certificate, for example after a CA rotation, but still accept its key
+            // for a renewal.
             if let Err(error) = renew(&running, None).await {
                 debug!(error = format!("{error:#}"), "could not renew the certificate without a session");
             }
@@ -113,9 +115,8 @@ pub async fn supervise(running: Arc<RunningNode>, stop_orders: mpsc::Sender<Node
                 let generation = *generation.borrow_and_update();
                 log_save_error(running.update_file(|file| file.generation = file.generation.max(generation)));
             }
-            item = gossip_updates.next() => match item {
-                Some(GossipUpdate::Event(GossipEvent::Denied(_)) | GossipUpdate::Missed) => deny_removed_nodes(&running),
-                Some(_) => {}
+            removal = next_removal(&mut gossip_updates) => match removal {
+                Some(()) => deny_removed_nodes(&running),
                 None => return,
             },
             reason = async { match &mut failure {
@@ -145,34 +146,43 @@ pub async fn supervise(running: Arc<RunningNode>, stop_orders: mpsc::Sender<Node
     }
 }
 
-/// Tracks how long this node has been without a session with the leader. After `RENEW_WITHOUT_SESSION`, the node
-/// requests a new certificate, because the managers may reject the current one.
+/// Tracks how long the managers have rejected the session of this node. After `RENEW_WITHOUT_SESSION`, the node requests a
+/// new certificate.
 struct SessionOutage {
-    since: Monotonic,
+    since: Option<Monotonic>,
     pause: Duration,
     backoff: Backoff,
 }
 
 impl SessionOutage {
-    fn new(now: Monotonic) -> Self {
+    fn new() -> Self {
         let mut backoff = Backoff::new(RENEW_WITHOUT_SESSION, RENEW_WITHOUT_SESSION_MAX);
-        Self { since: now, pause: backoff.next_pause(), backoff }
+        Self { since: None, pause: backoff.next_pause(), backoff }
     }
 
     /// Returns the time until the next certificate request, or zero if the request is due. The interval doubles after
     /// each request, and is reset by a session.
-    fn until_next_request(&mut self, in_session: bool, now: Monotonic) -> Duration {
-        if in_session {
-            *self = Self::new(now);
+    fn until_next_request(&mut self, is_stranded: bool, now: Monotonic) -> Duration {
+        if !is_stranded {
+            *self = Self::new();
             return Duration::from_secs(600);
         }
-        let waited = now.since(self.since);
+        let waited = now.since(*self.since.get_or_insert(now));
         if waited < self.pause {
             return self.pause - waited;
         }
-        self.since = now;
+        self.since = Some(now);
         self.pause = self.backoff.next_pause();
         Duration::ZERO
+    }
+}
+
+/// Waits until gossip may have reported a removed node. Returns `None` if gossip has stopped.
+async fn next_removal(updates: &mut GossipSubscription) -> Option<()> {
+    loop {
+        if let GossipUpdate::Event(GossipEvent::Denied(_)) | GossipUpdate::Missed = updates.next().await? {
+            return Some(());
+        }
     }
 }
 
@@ -315,18 +325,19 @@ mod tests {
     #[test]
     fn certificate_requests_without_a_session_become_less_frequent() {
         let at = |seconds| Monotonic(Duration::from_secs(seconds));
-        let mut stranded = SessionOutage::new(at(0));
-        assert_eq!(stranded.until_next_request(false, at(1)), RENEW_WITHOUT_SESSION - Duration::from_secs(1));
+        let mut stranded = SessionOutage::new();
+        stranded.until_next_request(true, at(0));
+        assert_eq!(stranded.until_next_request(true, at(1)), RENEW_WITHOUT_SESSION - Duration::from_secs(1));
         let mut now = at(0);
         let mut tries = 0;
         while now < at(3600) {
-            match stranded.until_next_request(false, now) {
+            match stranded.until_next_request(true, now) {
                 Duration::ZERO => tries += 1,
                 wait => now = now.plus(wait),
             }
         }
         assert!((50..=70).contains(&tries), "{tries}");
-        stranded.until_next_request(true, now);
-        assert_eq!(stranded.until_next_request(false, now), RENEW_WITHOUT_SESSION);
+        stranded.until_next_request(false, now);
+        assert_eq!(stranded.until_next_request(true, now), RENEW_WITHOUT_SESSION);
     }
 }
