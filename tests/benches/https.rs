@@ -1,8 +1,8 @@
-//! Compares routes by domain with nginx as a reverse proxy, with HTTPS and the load generator `h2load`.
+//! Compares routes by domain with nginx and Traefik as reverse proxies, with HTTPS and the load generator `h2load`.
 //!
-//! One node runs both proxies and the server, which is another nginx. The proxy nginx has the best conditions: it has one
-//! worker for each processor, and keeps its connections to the address of the task. It is measured behind a published
-//! port, as a stack would use it, and at its own address.
+//! One node runs all proxies and the server, which is another nginx. The other proxies have the best conditions: they use
+//! all processors, keep their connections to the address of the task, and are measured at their own addresses. nginx is also
+//! measured behind a published port, as a stack would use it.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -32,14 +32,23 @@ const PROTOCOLS: [(&str, &[&str]); 2] =
 const FIGURES: [(&str, &str); 3] =
     [("requests", "1/s"), ("99th percentile", "ms"), ("memory of the proxy", "MiB")];
 /// The client limits the rate on a small machine, so the processor time is the better figure for comparisons.
-const HANDSHAKE_FIGURES: [(&str, &str); 2] =
-    [("TLS handshakes, route", "1/s"), ("processor time for a handshake, route", "µs")];
+const HANDSHAKE_FIGURES: [(&str, &str); 2] = [("connections", "1/s"), ("processor time for one", "µs")];
 
 struct MeasuredProxy {
     name: &'static str,
     address: SocketAddr,
-    /// The memory of the proxy is that of this process and its children.
+    /// The proxy consists of this process and its children.
     process: u32,
+}
+
+impl MeasuredProxy {
+    fn usage(&self) -> anyhow::Result<ProcessUsage> {
+        // Not all kernels list the children of a process in `/proc`.
+        let listed =
+            std::process::Command::new("pgrep").args(["--parent", &self.process.to_string()]).output()?;
+        let children = String::from_utf8(listed.stdout)?;
+        ProcessUsage::of_all(children.lines().flat_map(str::parse).chain([self.process]))
+    }
 }
 
 pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTable> {
@@ -60,33 +69,46 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
                 rounds.push(load(proxy, arguments, options.seconds(3.0), &log).await.context(proxy.name)?);
             }
         }
-        for (index, (figure, unit)) in FIGURES.into_iter().enumerate() {
-            for (proxy, rounds) in proxies.iter().zip(&rounds) {
-                let figures = Measurements::from_values(rounds.iter().map(|round| round[index]).collect());
-                let (what, figures) =
-                    (format!("{protocol}, {figure}, {}", proxy.name), figures.context("no rounds")?);
-                rows.push(MeasurementRow { what, unit, figures, limits: Vec::new() });
-            }
+        rows.extend(table_rows(protocol, FIGURES, &proxies, &rounds)?);
+    }
+    let mut rounds = vec![Vec::new(); proxies.len()];
+    for _ in 0..options.times(3) {
+        for (proxy, rounds) in proxies.iter().zip(&mut rounds) {
+            rounds.push(handshakes(proxy).await.context(proxy.name)?);
         }
     }
-    let [route, ..] = &proxies;
-    let mut rounds = Vec::new();
-    for _ in 0..options.times(3) {
-        rounds.push(handshakes(route).await?);
-    }
-    for (index, (what, unit)) in HANDSHAKE_FIGURES.into_iter().enumerate() {
-        let figures = Measurements::from_values(rounds.iter().map(|round| round[index]).collect())
-            .context("no rounds")?;
-        rows.push(MeasurementRow { what: what.into(), unit, figures, limits: Vec::new() });
-    }
+    rows.extend(table_rows("new TLS connections", HANDSHAKE_FIGURES, &proxies, &rounds)?);
     Ok(MeasurementTable(rows))
+}
+
+/// `rounds` contains the results of each proxy.
+fn table_rows<const N: usize>(
+    load: &str,
+    figures: [(&str, &'static str); N],
+    proxies: &[MeasuredProxy],
+    rounds: &[Vec<[f64; N]>],
+) -> anyhow::Result<Vec<MeasurementRow>> {
+    let mut rows = Vec::new();
+    for (index, (figure, unit)) in figures.into_iter().enumerate() {
+        for (proxy, rounds) in proxies.iter().zip(rounds) {
+            let what = format!("{load}, {figure}, {}", proxy.name);
+            let figures = Measurements::from_values(rounds.iter().map(|round| round[index]).collect());
+            rows.push(MeasurementRow {
+                what,
+                unit,
+                figures: figures.context("no rounds")?,
+                limits: Vec::new(),
+            });
+        }
+    }
+    Ok(rows)
 }
 
 /// Opens connections with a full handshake and one request each, and returns the `HANDSHAKE_FIGURES`.
 async fn handshakes(proxy: &MeasuredProxy) -> anyhow::Result<[f64; 2]> {
     const CLIENTS: u32 = 100;
     const BATCHES: u32 = 20;
-    let before = ProcessUsage::of(proxy.process)?.time;
+    let before = proxy.usage()?.time;
     let start = SystemClock.monotonic();
     for _ in 0..BATCHES {
         let summary =
@@ -96,7 +118,7 @@ async fn handshakes(proxy: &MeasuredProxy) -> anyhow::Result<[f64; 2]> {
     }
     let count = f64::from(CLIENTS * BATCHES);
     let rate = count / SystemClock.monotonic().since(start).as_secs_f64();
-    let used = ProcessUsage::of(proxy.process)?.time.since(before);
+    let used = proxy.usage()?.time.since(before);
     Ok([rate, used.as_secs_f64() * 1e6 / count])
 }
 
@@ -107,7 +129,7 @@ async fn h2load(proxy: &MeasuredProxy, arguments: &[&str]) -> anyhow::Result<Str
     Ok(String::from_utf8_lossy(&output.stdout).into())
 }
 
-async fn start_proxies(cluster: &TestCluster) -> anyhow::Result<[MeasuredProxy; 3]> {
+async fn start_proxies(cluster: &TestCluster) -> anyhow::Result<[MeasuredProxy; 4]> {
     let (node, certificate) = (&cluster.nodes[0], rcgen::generate_simple_self_signed([DOMAIN.to_owned()])?);
     let pem = certificate.cert.pem() + &certificate.signing_key.serialize_pem();
     let ports = format!("http --http-port {ROUTE_HTTP} --https-port {ROUTE_HTTPS}");
@@ -132,12 +154,14 @@ async fn start_proxies(cluster: &TestCluster) -> anyhow::Result<[MeasuredProxy; 
     let published = json!({ "Ports": [{ "TargetPort": TARGET, "PublishedPort": PUBLISHED }] });
     let proxy = nginx("proxy", "auto", &config).env(&[&format!("PEM={pem}")]);
     let (direct, master) = start(cluster, proxy.with("EndpointSpec", published)).await?;
+    let (of_traefik, traefik) = start(cluster, traefik(server).env(&[&format!("PEM={pem}")])).await?;
     let traffic = node.traffic_processes().first().context("the node has no traffic process")?.unsigned_abs();
     let door = |port| SocketAddr::new(node.addr().ip(), port);
     Ok([
         MeasuredProxy { name: "route", address: door(ROUTE_HTTPS), process: traffic },
         MeasuredProxy { name: "nginx, published port", address: door(PUBLISHED), process: master },
         MeasuredProxy { name: "nginx, direct", address: direct, process: master },
+        MeasuredProxy { name: "Traefik, direct", address: of_traefik, process: traefik },
     ])
 }
 
@@ -145,28 +169,48 @@ fn nginx(name: &str, workers: &str, servers: &str) -> TestSpec {
     let temporary =
         ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};"));
     let script = format!(
-        r#"echo "$PEM" >site.pem
-cat >nginx.conf <<END
+        r#"cat >nginx.conf <<END
 daemon off; worker_processes {workers}; pid nginx.pid; events {{ worker_connections 1000; }}
 http {{ access_log off; keepalive_requests 100000000; {} {servers} }}
 END
 exec nginx -e stderr -p "$PWD" -c nginx.conf"#,
         temporary.concat()
     );
+    service(name, &script)
+}
+
+fn traefik(server: SocketAddr) -> TestSpec {
+    let routes = json!({
+        "tls": { "certificates": [{ "certFile": "site.pem", "keyFile": "site.pem" }] },
+        "http": {
+            "routers": { "site": { "rule": format!("Host(`{DOMAIN}`)"), "service": "site", "tls": {} } },
+            "services": { "site": { "loadBalancer": { "servers": [{ "url": format!("http://{server}") }] } } },
+        },
+    });
+    let path = std::env::var("PATH").unwrap_or_default();
+    let script = format!(
+        "echo '{routes}' >routes.yaml
+        PATH='{path}' exec traefik --providers.file.filename=routes.yaml --global.checkNewVersion=false \
+          --entryPoints.site.address=$SWARM_TASK_ADDRESS:{TARGET}"
+    );
+    service("traefik", &script)
+}
+
+fn service(name: &str, script: &str) -> TestSpec {
+    let script = format!("echo \"$PEM\" >site.pem; echo $SWARM_TASK_ADDRESS >address\n{script}");
     let spec = TestRuntime::Process.service(name, 1).shell(&script);
     spec.with("TaskTemplate.ContainerSpec.ReadyCheck", json!({ "Tcp": { "Port": TARGET } }))
 }
 
-/// Returns the address and the process of the task. The address is read from its configuration, because nginx
-/// overwrites its environment.
+/// Returns the address and the process of the task. The address is read from a file, because nginx overwrites its
+/// environment.
 async fn start(cluster: &TestCluster, spec: TestSpec) -> anyhow::Result<(SocketAddr, u32)> {
     cluster.client(0).create_service(&spec).await?;
     let name = spec.0["Name"].as_str().unwrap_or_default();
     cluster.wait_for_ready(name, 1, SOON).await?;
     let task = cluster.wait_for_running(name, 1, SOON).await?.remove(0);
-    let config = std::fs::read_to_string(format!("/proc/{}/cwd/nginx.conf", task.pid))?;
-    let address = config.split_once("listen ").and_then(|(_, rest)| rest.split([' ', ';']).next());
-    Ok((address.context("the task has no address")?.parse()?, task.pid.try_into()?))
+    let address = std::fs::read_to_string(format!("/proc/{}/cwd/address", task.pid))?;
+    Ok((SocketAddr::new(address.trim().parse()?, TARGET), task.pid.try_into()?))
 }
 
 /// Sends requests for `time`, and returns the `FIGURES`. Fails unless all responses have the status 200.
@@ -189,10 +233,7 @@ async fn load(
         times_ms.push(time_us.parse::<f64>()? / 1e3);
     }
     let times_ms = Measurements::from_values(times_ms).with_context(|| format!("no response: {summary}"))?;
-    let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", proxy.process))?;
-    let processes = children.split_whitespace().flat_map(str::parse::<u32>).chain([proxy.process]);
-    let memory = processes.map(|process| ProcessUsage::of(process).map(|usage| usage.memory));
-    let memory = memory.sum::<anyhow::Result<f64>>()?;
+    let memory = proxy.usage()?.memory;
     let count = times_ms.count();
     Ok([count as f64 / time.as_secs_f64(), times_ms.values()[count * 99 / 100], memory])
 }

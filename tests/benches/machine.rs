@@ -139,6 +139,17 @@ pub struct ProcessUsage {
 }
 
 impl ProcessUsage {
+    pub fn of_all(processes: impl IntoIterator<Item = u32>) -> anyhow::Result<Self> {
+        let mut sum = Self { memory: 0.0, anonymous: 0.0, time: ProcessorTime::default() };
+        for process in processes {
+            let one = Self::of(process)?;
+            sum.memory += one.memory;
+            sum.anonymous += one.anonymous;
+            sum.time += one.time;
+        }
+        Ok(sum)
+    }
+
     pub fn of(process: u32) -> anyhow::Result<Self> {
         let rollup = read(&format!("/proc/{process}/smaps_rollup"))?;
         let mebibytes = |name: &str| {

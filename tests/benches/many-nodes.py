@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Measures a cluster of real daemons without engines, each in its own network namespace.
+"""Measures a cluster of real daemons without engines, each in its own namespaces for the network and for processes.
 
 Needs root and an idle computer. For more than 32 nodes, raise net.ipv4.neigh.default.gc_thresh2 and gc_thresh3.
+The step `serf` measures as many agents of Debian's package serf on the same network, after it has ended the daemons.
 """
 
 import argparse
@@ -25,6 +26,9 @@ PARALLEL_JOINS = 10
 WAIT_SECONDS_MAX = 120
 # Longer than the time for which the connections of the previous step stay open.
 SETTLE_SECONDS = 25
+GROWTH_COUNT = 1_500
+GROWTH_STEP = 150
+EMPTY_SERVICES = 40_000
 SERVER = "echo ok >index.html; exec busybox httpd -f -p $SWARM_TASK_ADDRESS:8000"
 
 
@@ -61,7 +65,8 @@ def memory_mib(process):
 
 
 class Cluster:
-    def __init__(self, program, count):
+    def __init__(self, program, count, manager_niceness):
+        self.manager_niceness = manager_niceness
         self.program = os.path.abspath(program)
         self.nodes = range(1, count + 1)
         self.folder = Path(tempfile.mkdtemp(prefix="nodes-"))
@@ -89,9 +94,20 @@ class Cluster:
         for node in nodes:
             state = self.folder / str(node)
             daemon = f"daemon --engine none --node-name n{node} --state-dir {state} --secrets-dir {state}s"
-            command = f"setsid --fork nsenter --net=/run/netns/{self.namespace(node)} {self.command(node)} {daemon}"
-            with open(f"{state}.log", "a") as log:
-                subprocess.run(shlex.split(command), stdout=log, stderr=log, check=True)
+            self.spawn(node, f"{self.command(node)} {daemon}")
+
+    def on(self, node):
+        return f"nsenter --net=/run/netns/{self.namespace(node)}"
+
+    def spawn(self, node, program):
+        # As on a real machine, a node only sees its own processes, and the first one reaps the others.
+        niceness = self.manager_niceness if node <= MANAGERS else 0
+        # If the kernel schedules sessions as groups, only the niceness of the session counts.
+        weigh = f"echo {niceness} >/proc/self/autogroup; " if niceness else ""
+        shell = f"sh -c '{weigh}nice -n {niceness} {program}; exit'"
+        command = f"setsid --fork {self.on(node)} unshare --pid --fork --mount-proc {shell}"
+        with open(self.folder / f"{node}.log", "a") as log:
+            subprocess.run(shlex.split(command), stdout=log, stderr=log, check=True)
 
     def processes(self, nodes):
         paths = [Path("/run/netns", self.namespace(node)) for node in nodes]
@@ -117,18 +133,19 @@ class Cluster:
         self.power_off(self.nodes)
         for namespace in Path("/run/netns").glob(self.namespace("*")):
             run(f"ip netns delete {namespace.name}")
-        for mount in filter(os.path.ismount, self.folder.iterdir()):
-            run(f"umount --recursive {mount}")
         shutil.rmtree(self.folder)
 
     def get(self, path, node=1):
+        return self.request("GET", path, None, node)
+
+    def request(self, method, path, body, node=1):
         with contextlib.closing(http.client.HTTPConnection("swarm")) as client:
             client.sock = socket.socket(socket.AF_UNIX)
             client.sock.settimeout(10)
             client.sock.connect(f"{self.folder}/{node}.sock")
-            client.request("GET", path)
+            client.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
             response = client.getresponse()
-            if response.status != 200:
+            if response.status >= 300:
                 raise OSError(f"{path}: {response.read()}")
             return json.load(response)
 
@@ -165,13 +182,17 @@ def join(cluster):
     wait_for("all nodes have joined", cluster.is_ready, began)
 
 
-def measure_idle(cluster, seconds):
-    time.sleep(SETTLE_SECONDS)
-    workers = cluster.nodes[MANAGERS:]
-    # Short-lived programs, such as `nft`, do not count.
-    processes = set(cluster.processes(workers))
+def lasting_processes(cluster, nodes):
+    """Omits short-lived programs, such as `nft`."""
+    processes = set(cluster.processes(nodes))
     time.sleep(2)
-    processes &= set(cluster.processes(workers))
+    return processes & set(cluster.processes(nodes))
+
+
+def measure_idle(cluster, seconds, what="idle worker", workers=None):
+    time.sleep(SETTLE_SECONDS)
+    workers = workers or cluster.nodes[MANAGERS:]
+    processes = lasting_processes(cluster, workers)
 
     def read():
         deaths = cluster.count_in_logs("node marked dead")
@@ -182,7 +203,7 @@ def measure_idle(cluster, seconds):
     processor, sent, deaths = (now - then for now, then in zip(read(), before))
     total_seconds = seconds * len(workers)
     print(
-        f"idle worker: {100 * processor / total_seconds:.3f} % of a core, {sent / total_seconds / 1000:.2f} kB/s,",
+        f"{what}: {100 * processor / total_seconds:.3f} % of a core, {sent / total_seconds / 1000:.2f} kB/s,",
         f"{sum(map(memory_mib, processes)) / len(workers):.1f} MiB; {deaths} reports of failed nodes",
     )
 
@@ -249,6 +270,54 @@ def starve(cluster):
     )
 
 
+def create_empty(cluster, name, **fields):
+    task = {"ContainerSpec": {"Command": ["true"]}, "Runtime": "process"}
+    spec = {"Name": name, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": 0}}}
+    cluster.request("POST", "/services/create", spec | fields)
+
+
+def measure_growth(cluster, what, fields):
+    """Prints the processor time of all nodes for one of the first services, and for one of the last."""
+    processes = lasting_processes(cluster, cluster.nodes)
+    costs = []
+    for first in range(0, GROWTH_COUNT, GROWTH_STEP):
+        before = sum(map(processor_seconds, processes))
+        for number in range(first, first + GROWTH_STEP):
+            create_empty(cluster, f"{what}-{number}", **fields(number))
+        time.sleep(1)
+        costs.append((sum(map(processor_seconds, processes)) - before) / GROWTH_STEP * 1000)
+    print(f"{what}: {costs[0]:.1f} ms for the first, {costs[-1]:.1f} ms for number {GROWTH_COUNT}")
+
+
+def add_routes(cluster):
+    measure_growth(cluster, "route", lambda number: {"Labels": {"swarm.http.host": f"{number}.example.com"}})
+
+
+def add_ports(cluster):
+    port = lambda number: {"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 10_000 + number}
+    measure_growth(cluster, "port", lambda number: {"EndpointSpec": {"Ports": [port(number)]}})
+
+
+def add_services(cluster, seconds):
+    with ThreadPoolExecutor(PARALLEL_JOINS) as pool:
+        list(pool.map(lambda number: create_empty(cluster, f"empty-{number}"), range(EMPTY_SERVICES)))
+    measure_idle(cluster, seconds, f"idle manager with {EMPTY_SERVICES} services", cluster.nodes[:MANAGERS])
+
+
+def measure_serf(cluster, seconds):
+    cluster.power_off(cluster.nodes)
+    key = run("serf keygen")
+    for node in cluster.nodes:
+        cluster.spawn(node, f"serf agent -node n{node} -bind 10.88.0.{node} -encrypt {key} -log-level err")
+    time.sleep(5)
+    began = time.monotonic()
+    with ThreadPoolExecutor(PARALLEL_JOINS) as pool:
+        list(pool.map(lambda node: run(f"{cluster.on(node)} serf join 10.88.0.1"), cluster.nodes[1:]))
+    alive = lambda: run(f"{cluster.on(1)} serf members").count("alive")
+    wait_for("Serf: all nodes have joined", lambda: alive() == len(cluster.nodes), began)
+    measure_idle(cluster, seconds, "Serf: idle agent")
+
+
 def main():
     steps = {
         "idle": lambda cluster: measure_idle(cluster, options.idle_seconds),
@@ -257,15 +326,25 @@ def main():
         "leader": lose_leader,
         "power": fail_power,
         "starve": starve,
+        "routes": add_routes,
+        "ports": add_ports,
+        "services": lambda cluster: add_services(cluster, options.idle_seconds),
+        "serf": lambda cluster: measure_serf(cluster, options.idle_seconds),
     }
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program")
     parser.add_argument("nodes", type=int, choices=range(MANAGERS + 1, 254), metavar="nodes")
-    parser.add_argument("--steps", nargs="+", choices=steps, default=list(steps), help="the faults need `tasks`")
+    parser.add_argument("--steps", nargs="+", choices=steps, default=list(steps)[:6], help="the faults need `tasks`")
     parser.add_argument("--idle-seconds", type=int, default=300)
+    parser.add_argument(
+        "--manager-niceness",
+        type=int,
+        default=0,
+        help="-20 treats managers like machines of their own. With 0, a busy computer gives them the share of a worker",
+    )
     options = parser.parse_args()
     sys.stdout.reconfigure(line_buffering=True)
-    cluster = Cluster(options.program, options.nodes)
+    cluster = Cluster(options.program, options.nodes, options.manager_niceness)
     try:
         cluster.create()
         join(cluster)

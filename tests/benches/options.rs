@@ -12,7 +12,7 @@ Sections that only run if you name them:
   scale         100 to 10,000 nodes, in about ten minutes
   gossip        100 and 1,000 nodes, in a few minutes
   compare       comparison with Docker Swarm mode, in about 15 minutes
-  https         comparison of routes with nginx, in about a minute; needs h2load
+  https         comparison of routes with nginx and Traefik, in about two minutes; needs h2load
   soak          creates and removes services for an hour
 
   --out FOLDER  also write each table to this folder, as JSON and as an image

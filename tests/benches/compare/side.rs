@@ -20,7 +20,7 @@ use model::time::Monotonic;
 use serde_json::{Value, json};
 
 use crate::api::ApiConnection;
-use crate::machine::{ProcessUsage, ProcessorTime, now};
+use crate::machine::{ProcessUsage, now};
 use crate::services::api::ServiceClient;
 
 pub const MACHINES: usize = 3;
@@ -202,16 +202,10 @@ impl ComparedCluster {
     /// systems need them for containers.
     pub fn usage(&self) -> anyhow::Result<ProcessUsage> {
         let mut processes: Vec<u32> = self.daemons.iter().filter_map(TestDaemon::id).collect();
+        processes.extend(self.daemons.iter().flat_map(TestDaemon::traffic_processes).map(i32::unsigned_abs));
         for engine in &self.engines {
             processes.extend(engine.daemons()?);
         }
-        let mut sum = ProcessUsage { memory: 0.0, anonymous: 0.0, time: ProcessorTime::default() };
-        for process in processes {
-            let one = ProcessUsage::of(process)?;
-            sum.memory += one.memory;
-            sum.anonymous += one.anonymous;
-            sum.time += one.time;
-        }
-        Ok(sum)
+        ProcessUsage::of_all(processes)
     }
 }

@@ -27,6 +27,9 @@ const CLIENTS: [usize; 2] = [1, 64];
 /// Time limit for a single write while the cluster may have no leader.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(10);
+/// Time in which the checks of new tasks end, and the length of the following measurement. It covers the slow timers.
+const SETTLE_TIME: Duration = Duration::from_secs(10);
+const IDLE_SECONDS: f64 = 60.0;
 const DEADLINE: Duration = Duration::from_secs(120);
 
 pub async fn prepare(side: &mut ComparedCluster, managers: usize) -> anyhow::Result<()> {
@@ -79,8 +82,9 @@ async fn idle(
     when: &str,
     turn: &mut RoundResults,
 ) -> anyhow::Result<()> {
+    tokio::time::sleep(options.seconds(IDLE_SECONDS).min(SETTLE_TIME)).await;
     let (before, start) = (side.usage()?, now());
-    tokio::time::sleep(options.seconds(5.0)).await;
+    tokio::time::sleep(options.seconds(IDLE_SECONDS)).await;
     let (after, passed) = (side.usage()?, now().since(start));
     let busy = 100.0 * after.time.since(before.time).as_secs_f64() / passed.as_secs_f64();
     let each = MACHINES as f64;
