@@ -34,6 +34,11 @@ impl RulesetWatch {
         }
         !is_same
     }
+
+    /// Lets the next check report a change, so that the caller tries again to restore its rules.
+    pub fn record_failure(&mut self) {
+        self.0 = None;
+    }
 }
 
 pub(super) fn record_own_change() {
@@ -74,5 +79,7 @@ mod tests {
         program::run(Command::new("nft").arg("flush ruleset"), "nftables", "").await.unwrap();
         assert!(watch.may_have_changed());
         assert!(!watch.may_have_changed());
+        watch.record_failure();
+        assert!(watch.may_have_changed());
     }
 }

@@ -128,8 +128,8 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         let is_known = networks.values().any(|networks| !networks.is_empty());
         let wanted = match behind.as_ref().filter(|_| is_known || applied.containers.is_some()) {
             Some(bridge) => {
-                if renew || applied.containers.is_none() {
-                    start_connect_check(&inner, bridge).await;
+                if (renew || applied.containers.is_none()) && !start_connect_check(&inner, bridge).await {
+                    ruleset.record_failure();
                 }
                 isolated.container_rules(bridge, nft::late_responses().await)
             }
@@ -162,6 +162,9 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
             (true, false) => attached.containers.set_served(served(false).map(|(at, _)| (at, false))),
         }
         attached.processes.set_served(served(true));
+        if !problems.is_empty() {
+            ruleset.record_failure();
+        }
         let pause = if problems.is_empty() { ATTACH_CHECK_PERIOD } else { ATTACH_RETRY };
         inner.problems.set_tasks(problems);
         let subnets = subnets(&networks);
@@ -176,19 +179,21 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         };
         // The timeout covers changes without a notification, for example when a port becomes free, the machine gets
         // another DNS server, or a program that loads other firewall rules deletes the rules of this node.
-        renew =
-            timeout(pause, changed).await.is_err() && (ruleset.may_have_changed() || pause == ATTACH_RETRY);
+        renew = timeout(pause, changed).await.is_err() && ruleset.may_have_changed();
     }
 }
 
-async fn start_connect_check(inner: &Arc<MeshState>, bridge: &Bridge) {
+/// Returns `false` after a failure.
+async fn start_connect_check(inner: &Arc<MeshState>, bridge: &Bridge) -> bool {
     let problem = ConnectCheck::ensure(inner, bridge).await.err().map(|error| {
         format!(
             "connections of containers to services succeed before the port is open, because the kernel or iptables lacks \
              NFQUEUE: {error:#}"
         )
     });
+    let has_started = problem.is_none();
     inner.problems.set_traffic(TrafficProblem::UncheckedConnect, problem);
+    has_started
 }
 
 /// Replaces the rules in `table` if the wanted rules are not applied yet, or if `renew` is set. If no rules are wanted,

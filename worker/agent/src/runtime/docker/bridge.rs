@@ -116,8 +116,10 @@ impl NodeNetwork {
                 self.remove_unused().await;
                 if self.current_bridge.borrow().is_some() {
                     // Programs that load other firewall rules may delete the rules of this node.
-                    if ruleset.may_have_changed() || turn.is_some() {
-                        self.isolate_containers(&bridge, &mut turn).await;
+                    if (ruleset.may_have_changed() || turn.is_some())
+                        && !self.isolate_containers(&bridge, &mut turn).await
+                    {
+                        ruleset.record_failure();
                     }
                     add_alias_route(&bridge).await;
                 }
@@ -156,29 +158,25 @@ impl NodeNetwork {
         Ok(())
     }
 
-    async fn isolate_containers(&self, bridge: &Bridge, last_problem: &mut Option<String>) {
+    /// Returns `false` if some rules could not be applied.
+    async fn isolate_containers(&self, bridge: &Bridge, last_problem: &mut Option<String>) -> bool {
         let problem =
             isolation::apply(&self.name(), &bridge.interface).await.err().map(|error| format!("{error:#}"));
-        if let Err(error) = sources::renew(&bridge.interface).await {
-            debug!(
-                interface = bridge.interface,
-                error = format!("{error:#}"),
-                "could not renew the rules for the addresses of containers"
-            );
-        }
-        if let Err(error) = metadata::apply(&bridge.interface).await {
-            debug!(
-                interface = bridge.interface,
-                error = format!("{error:#}"),
-                "could not renew the rules for the metadata service"
-            );
-        }
-        if let Err(error) = isolation::open_firewall(&bridge.interface).await {
-            debug!(
-                interface = bridge.interface,
-                error = format!("{error:#}"),
-                "could not open the firewall for the mesh"
-            );
+        let mut is_complete = problem.is_none();
+        for (rules, result) in [
+            ("addresses of containers", sources::renew(&bridge.interface).await),
+            ("metadata service", metadata::apply(&bridge.interface).await),
+            ("input of the mesh", isolation::open_firewall(&bridge.interface).await),
+        ] {
+            if let Err(error) = result {
+                debug!(
+                    interface = bridge.interface,
+                    rules,
+                    error = format!("{error:#}"),
+                    "could not renew rules"
+                );
+                is_complete = false;
+            }
         }
         if let Some(error) = problem.as_ref().filter(|_| problem != *last_problem) {
             warn!(
@@ -188,6 +186,7 @@ impl NodeNetwork {
             );
         }
         *last_problem = problem;
+        is_complete
     }
 
     /// Removes this node's bridge network, unless a container uses it or is being created for it. The caller must hold
