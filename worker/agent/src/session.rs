@@ -8,6 +8,7 @@
 //! them. The session also passes task assignments to the agent, and sends the agent's task reports to the leader in
 //! batches. It sends only the latest load report, so that these reports never accumulate on a slow connection.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,7 +87,7 @@ pub struct LeaderSession {
     pub leader: watch::Receiver<Option<Peer>>,
     /// Returns the known managers. The session tries them in turn if the leader is unknown or cannot be reached.
     pub managers: Arc<dyn Fn() -> Vec<Peer> + Send + Sync>,
-    /// Returns how long the session waits at least after it has failed to reach the given manager.
+    /// Returns the shortest average pause after the session has failed to reach the given manager.
     pub retry_pause: Box<dyn Fn(NodeId) -> Duration + Send + Sync>,
     pub state: watch::Sender<SessionState>,
     /// Set to end the session. The value tells the leader why the node disconnects.
@@ -375,6 +376,9 @@ async fn establish(
     match tokio::time::timeout(SESSION_CONNECT_WAIT, register(&mut stream, about, seal)).await {
         Ok(Ok(Ok(()))) => Ok(stream),
         Ok(Ok(Err(end))) => Err(end),
+        Ok(Err(MessageError::Io(error))) if error.kind() == io::ErrorKind::NotConnected => {
+            Err(SessionEnd::Lost(Report(&error).to_string()))
+        }
         Ok(Err(error)) => Err(SessionEnd::Rejected(Report(&error).to_string())),
         Err(_) => Err(SessionEnd::Lost("timed out while registering".into())),
     }
