@@ -4,11 +4,12 @@
 //! Ambiguous requests are therefore rejected. The length of a body is never forwarded as received: hyper decodes the
 //! body, and encodes it again.
 
+use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::header::{self, AsHeaderName, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method};
 use model::policy::http_syntax::is_domain;
@@ -40,6 +41,11 @@ const PROXY_HEADERS: [&str; 12] = [
     "x-real-ip",
     "x-rewrite-url",
 ];
+/// The headers that each request gets. Parsing their names for each request would be slow.
+static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+static REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct RequestTarget {
@@ -138,7 +144,7 @@ pub fn origin(
     let mut origin = RequestOrigin { address: peer, is_https: is_tls, is_proxied: is_trusted(peer) };
     if origin.is_proxied {
         // Each proxy appends its client, so the entries before the last untrusted address can be forged.
-        for entry in items(headers, "x-forwarded-for").rev() {
+        for entry in items(headers, &FORWARDED_FOR).rev() {
             if !is_trusted(origin.address) {
                 break;
             }
@@ -149,29 +155,30 @@ pub fn origin(
             origin.address = address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()).to_canonical();
         }
         origin.is_https =
-            items(headers, "x-forwarded-proto").next_back().map_or(is_tls, |scheme| scheme == b"https");
+            items(headers, &FORWARDED_PROTO).next_back().map_or(is_tls, |scheme| scheme == b"https");
     }
     origin
 }
 
 /// Returns the items of a header that contains a list.
-fn items<'a>(headers: &'a HeaderMap, name: &str) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
+fn items(headers: &HeaderMap, name: impl AsHeaderName) -> impl DoubleEndedIterator<Item = &[u8]> {
     let values = headers.get_all(name).into_iter();
     values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
 /// Other upgrades are ignored: after `h2c`, a client could send requests that no route checks.
 pub fn is_websocket(headers: &HeaderMap) -> bool {
-    items(headers, "upgrade").any(|protocol| protocol.eq_ignore_ascii_case(b"websocket"))
+    items(headers, header::UPGRADE).any(|protocol| protocol.eq_ignore_ascii_case(b"websocket"))
 }
 
 pub fn remove_connection_headers(headers: &mut HeaderMap) {
-    let named: Vec<HeaderName> =
-        items(headers, "connection").filter_map(|name| HeaderName::from_bytes(name).ok()).collect();
+    let present = headers.keys().filter(|name| CONNECTION_HEADERS.contains(&name.as_str())).cloned();
+    let named = items(headers, header::CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
+    let removed = Vec::from_iter(present.chain(named));
     if headers.contains_key(header::TRANSFER_ENCODING) {
         headers.remove(header::CONTENT_LENGTH);
     }
-    for name in named.iter().map(HeaderName::as_str).chain(CONNECTION_HEADERS) {
+    for name in removed {
         headers.remove(name);
     }
 }
@@ -181,8 +188,12 @@ pub fn forward_headers(headers: &mut HeaderMap, target: &RequestTarget, origin: 
     remove_connection_headers(headers);
     // Many servers treat `_` and `.` like `-`, and CGI programs use the header `Proxy` for their own requests.
     let is_forged = |name: &&HeaderName| {
-        let plain = name.as_str().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
-        let is_of_proxy = plain.starts_with("x-forwarded-") || PROXY_HEADERS.contains(&plain.as_str());
+        let is_unusual = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
+        let mut plain = Cow::from(name.as_str());
+        if plain.contains(is_unusual) {
+            plain = plain.replace(is_unusual, "-").into();
+        }
+        let is_of_proxy = plain.starts_with("x-forwarded-") || PROXY_HEADERS.contains(&&*plain);
         (is_of_proxy && (!origin.is_proxied || plain != name.as_str()))
             || matches!(&*plain, "proxy" | "trailer" | "expect")
     };
@@ -195,11 +206,12 @@ pub fn forward_headers(headers: &mut HeaderMap, target: &RequestTarget, origin: 
     {
         headers.insert(header::COOKIE, joined);
     }
-    let address = origin.address.to_string();
-    set(headers, "x-forwarded-for", &address);
-    set(headers, "x-real-ip", &address);
-    set(headers, "x-forwarded-proto", if origin.is_https { "https" } else { "http" });
-    headers.entry("x-forwarded-host").or_insert_with(|| target.authority.clone());
+    let address = HeaderValue::try_from(origin.address.to_string()).expect("an address is a valid header");
+    headers.insert(&FORWARDED_FOR, address.clone());
+    headers.insert(&REAL_IP, address);
+    headers
+        .insert(&FORWARDED_PROTO, HeaderValue::from_static(if origin.is_https { "https" } else { "http" }));
+    headers.entry(&FORWARDED_HOST).or_insert_with(|| target.authority.clone());
     headers.insert(header::HOST, target.authority.clone());
 }
 

@@ -20,8 +20,8 @@ const LOCAL_RANGES_AGE_MAX: Duration = Duration::from_secs(1);
 pub(super) struct LocalRanges(Mutex<Option<(Instant, Vec<Cidr>)>>);
 
 pub(super) fn is_trusted(inner: &TrafficState, address: IpAddr) -> bool {
-    let table = inner.http.routes.borrow().table.clone();
-    is_listed(&table.trusted_proxies, address, || {
+    let routes = inner.http.routes.borrow().clone();
+    is_listed(&routes.table.trusted_proxies, address, || {
         address.is_loopback() || inner.links.has_node_at(address) || inner.http.local.contains(address)
     })
 }

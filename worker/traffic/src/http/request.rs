@@ -7,7 +7,7 @@ use std::sync::Arc;
 use hyper::body::{Body, Incoming};
 use hyper::http::request::Parts;
 use hyper::upgrade::OnUpgrade;
-use hyper::{Request, Response, StatusCode, Version};
+use hyper::{Request, Response, StatusCode, Uri, Version};
 use hyper_util::rt::TokioIo;
 use model::wire::mesh::MeshAccess;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -68,7 +68,9 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
     // A route without TLS also gets the requests that a proxy has decrypted.
     let lookup = |path| find(origin.is_https, path).or_else(|| find(false, path).filter(|_| !client.is_tls));
     let served = lookup(head.uri.path());
-    if served.map(Arc::as_ptr) != lookup(&target.plain_path).map(Arc::as_ptr) {
+    if target.plain_path != head.uri.path()
+        && served.map(Arc::as_ptr) != lookup(&target.plain_path).map(Arc::as_ptr)
+    {
         return page(StatusCode::BAD_REQUEST, "the path is ambiguous");
     }
     let Some(served) = served else {
@@ -178,9 +180,12 @@ async fn forward(
     let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| is_websocket);
     let headers = &mut head.headers;
     head::forward_headers(headers, target, origin);
-    let mut path = head.uri.path().to_owned();
-    if let Some(prefix) = route.stripped.iter().find(|prefix| path.starts_with(prefix.as_str())) {
-        path = head::strip(&path, prefix).ok_or(StatusCode::BAD_REQUEST)?;
+    // The path of `https://example.com` equals `/`, but would be sent as an empty text.
+    let mut url =
+        head.uri.path_and_query().filter(|path| *path != "/").cloned().map(Uri::from).unwrap_or_default();
+    if let Some(prefix) = route.stripped.iter().find(|prefix| url.path().starts_with(prefix.as_str())) {
+        let path = head::strip(url.path(), prefix).ok_or(StatusCode::BAD_REQUEST)?;
+        url = parse_url(url.query().map_or(path.clone(), |query| format!("{path}?{query}")))?;
         head::set(headers, "x-forwarded-prefix", prefix);
     }
     if !route.users.is_empty() {
@@ -194,13 +199,12 @@ async fn forward(
         head::set(headers, "transfer-encoding", "chunked");
     }
     route.request_headers.iter().for_each(|(name, value)| head::set(headers, name, value));
-    let mut url = head.uri.query().map_or(path.clone(), |query| format!("{path}?{query}"));
     if route.is_h2c {
         let host = headers.remove("host").unwrap_or_else(|| target.authority.clone());
-        url = format!("http://{}{url}", host.to_str().unwrap_or_default());
+        url = parse_url(format!("http://{}{url}", host.to_str().unwrap_or_default()))?;
         head::set(headers, "te", "trailers");
     }
-    head.uri = url.parse().map_err(|_| StatusCode::BAD_REQUEST)?;
+    head.uri = url;
     head.version = if route.is_h2c { Version::HTTP_2 } else { Version::HTTP_11 };
     let (mut response, version) =
         task::send(&client.inner, TaskRequest { route, head, origin, progress }, content).await?;
@@ -215,6 +219,10 @@ async fn forward(
         client.inner.tasks.spawn_until_stopped(join_websocket(ends, client.clone(), load));
     }
     Ok((response, Some(version)))
+}
+
+fn parse_url(text: String) -> Result<Uri, StatusCode> {
+    text.try_into().map_err(|_| StatusCode::BAD_REQUEST)
 }
 
 fn set_websocket(headers: &mut hyper::HeaderMap) {
