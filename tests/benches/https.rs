@@ -26,6 +26,7 @@ const TARGET: u16 = 28_810;
 const PUBLISHED: u16 = 28_811;
 const ROUTE_HTTP: u16 = 28_812;
 const ROUTE_HTTPS: u16 = 28_813;
+const H2LOAD_TIME_MAX: Duration = Duration::from_secs(120);
 /// The options of `h2load` for each protocol. Both have 64 requests in progress.
 const PROTOCOLS: [(&str, &[&str]); 2] =
     [("HTTP/1.1", &["--h1", "--clients=64"]), ("HTTP/2", &["--clients=8", "--max-concurrent-streams=8"])];
@@ -125,7 +126,9 @@ async fn handshakes(proxy: &MeasuredProxy) -> anyhow::Result<[f64; 2]> {
 async fn h2load(proxy: &MeasuredProxy, arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = tokio::process::Command::new("h2load");
     command.args(arguments).arg(format!("--connect-to={}", proxy.address)).arg(format!("https://{DOMAIN}/"));
-    let output = command.kill_on_drop(true).output().await.context("run h2load (package nghttp2-client)")?;
+    // On a busy machine, h2load sometimes misses the end of its duration.
+    let output = tokio::time::timeout(H2LOAD_TIME_MAX, command.kill_on_drop(true).output()).await;
+    let output = output.context("h2load has not ended")?.context("run h2load (package nghttp2-client)")?;
     Ok(String::from_utf8_lossy(&output.stdout).into())
 }
 
