@@ -111,7 +111,7 @@ fn zone() -> Zone {
     };
     let all: Vec<Arc<KnownService>> = (0..SERVICES).map(known).collect();
     let mut zone = Zone::default();
-    zone.replace_services(all.iter());
+    zone.add_services(all.iter());
     zone
 }
 

@@ -7,7 +7,7 @@
 //! - `limits`: limits that several modules use. `rate_limit`: enforces some of them. `backoff`: growing pauses.
 //! - `size`: parses sizes. `selector`: selects objects by their labels. `foreign_text`: cleans texts from other programs.
 //! - `metrics`: counters and histograms in Prometheus' text format. `program`: the version of this program.
-//! - `time`, `random`: times and random numbers. `error_chain`: the texts of errors.
+//! - `time`, `random`: times and random numbers. `error_chain`: the texts of errors. `map_changes`: compares large tables.
 
 pub mod address_history;
 pub mod backoff;
@@ -17,6 +17,7 @@ pub mod foreign_text;
 pub mod identity;
 pub mod limits;
 pub mod manual_clock;
+pub mod map_changes;
 pub mod member_state;
 pub mod metrics;
 pub mod object;

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use model::limits::MESH_ACCEPT_PAUSE;
 use model::object::TaskId;
-use model::object::ports::PortProtocol;
 use model::wire::http::HttpTable;
 use system::frame::expect_message;
 use tokio::net::{UnixListener, UnixStream};
@@ -93,8 +92,11 @@ async fn carry_out(
         TrafficOrder::Cut(is_cut) => inner.links.restrict(|access| access.is_cut = is_cut),
         TrafficOrder::TablePart(part) => change.add(part),
         TrafficOrder::TableEnd { is_whole } => {
-            let table = Arc::new(inner.table.borrow().with(&std::mem::take(change), is_whole));
-            inner.zone.write().expect("no holder panics").replace_services(table.shared_services());
+            let before = inner.table.borrow().clone();
+            let table = Arc::new(before.with(&std::mem::take(change), is_whole));
+            let mut zone = inner.zone.write().expect("no holder panics");
+            table.changes_since(&before).for_each(|(id, _, known)| zone.set(*id, known));
+            drop(zone);
             inner.stats.forget(&table);
             inner.http.stats.forget(&table);
             inner.table.send_replace(table.clone());
@@ -151,10 +153,9 @@ fn divide_budgets(inner: &TrafficState) {
     let table = inner.table.borrow().clone();
     let routes = inner.http.routes.borrow().count;
     // The clients of all routes count as one more service.
-    inner.shares.divide(table.shared_services().count() + usize::from(routes > 0));
+    inner.shares.divide(table.service_count() + usize::from(routes > 0));
     inner.http.requests.divide(routes);
-    let ports = table.services().flat_map(|known| &known.service.ports);
-    inner.published_udp.flows.divide(ports.filter(|port| port.protocol == PortProtocol::Udp).count());
+    inner.published_udp.flows.divide(table.udp_port_count());
 }
 
 fn set_tasks(inner: &TrafficState, tasks: Vec<(TaskId, Option<LocalTask>)>) {

@@ -59,6 +59,15 @@ pub enum ListenerId {
     Dns(ServedAddress),
 }
 
+impl ListenerId {
+    pub fn published(&self) -> Option<PublishedPort> {
+        match self {
+            Self::Published(port) => Some(*port),
+            Self::Control | Self::Nodes(_) | Self::Redirected(_) | Self::Dns(_) => None,
+        }
+    }
+}
+
 /// The first messages of the traffic process to each daemon.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum TrafficGreeting {

@@ -8,7 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use imbl::{OrdMap, OrdSet};
 use model::limits::{STOP_GRACE_DEFAULT, stop_time_max};
+use model::map_changes::map_changes;
 use model::object::ports::{PortConfig, PortProtocol};
 use model::object::{NodeId, ServiceId, TaskId};
 use model::policy::connections::{Affinity, Balance, ConnectionPolicy};
@@ -22,7 +24,11 @@ use serde::{Deserialize, Serialize};
 /// The known services and their endpoints. Clones are cheap, and are not affected by later changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MeshTable {
-    services: BTreeMap<ServiceId, Arc<KnownService>>,
+    services: OrdMap<ServiceId, Arc<KnownService>>,
+    /// The service of each endpoint, which never changes.
+    tasks: OrdMap<TaskId, ServiceId>,
+    /// While a change is applied, two services can have the same port.
+    ports: OrdSet<(PortProtocol, u16, ServiceId)>,
     digest: u64,
 }
 
@@ -38,6 +44,15 @@ impl KnownService {
     pub fn endpoint(&self, task: TaskId) -> Option<&RoutedEndpoint> {
         let place = self.endpoints.binary_search_by_key(&task, |endpoint| endpoint.task).ok()?;
         self.endpoints.get(place)
+    }
+
+    /// Returns the published ports on which this node must listen.
+    pub fn published(&self) -> impl Iterator<Item = PublishedPort> {
+        self.service.ports.iter().map(|port| PublishedPort {
+            protocol: port.protocol,
+            port: port.published,
+            address: self.service.policy.connections.host_ip(port.published),
+        })
     }
 
     /// Returns how long a stopping task can delay its successor. Returns `None` if a task serves, or if no task is stopping
@@ -129,34 +144,42 @@ impl MeshTable {
 
     /// Returns the number of known services and endpoints.
     pub fn items(&self) -> usize {
-        self.services().map(|known| 1 + known.endpoints.len()).sum()
+        self.services.len() + self.tasks.len()
+    }
+
+    pub fn service_count(&self) -> usize {
+        self.services.len()
+    }
+
+    pub fn udp_port_count(&self) -> usize {
+        self.ports
+            .range((PortProtocol::Udp, 0, ServiceId(0))..=(PortProtocol::Udp, u16::MAX, ServiceId(u128::MAX)))
+            .count()
     }
 
     pub fn services(&self) -> impl Iterator<Item = &KnownService> {
-        self.shared_services().map(Arc::as_ref)
+        self.services.values().map(Arc::as_ref)
     }
 
-    /// Like `services`, but returns shared pointers, so that callers can detect unchanged services by comparing
-    /// pointers.
-    pub fn shared_services(&self) -> impl Iterator<Item = &Arc<KnownService>> {
-        self.services.values()
+    /// Returns the services that differ from those in `before`, each with its old and its new version.
+    pub fn changes_since<'a>(
+        &'a self,
+        before: &'a Self,
+    ) -> impl Iterator<Item = (&'a ServiceId, Option<&'a Arc<KnownService>>, Option<&'a Arc<KnownService>>)>
+    {
+        map_changes(&before.services, &self.services)
     }
 
     pub fn service(&self, service: ServiceId) -> Option<&KnownService> {
         self.services.get(&service).map(Arc::as_ref)
     }
 
-    /// Returns the published ports on which this node must listen, with their services.
-    pub fn published(&self) -> BTreeMap<PublishedPort, ServiceId> {
-        let opening = |service: &RoutedService, port: &PortConfig| PublishedPort {
-            protocol: port.protocol,
-            port: port.published,
-            address: service.policy.connections.host_ip(port.published),
-        };
-        let services = self.services().map(|known| &known.service);
-        services
-            .flat_map(|service| service.ports.iter().map(move |port| (opening(service, port), service.id)))
-            .collect()
+    /// Returns the service that publishes a port.
+    pub fn publisher(&self, protocol: PortProtocol, published: u16) -> Option<&KnownService> {
+        let (first, last) = (ServiceId(0), ServiceId(u128::MAX));
+        let (.., service) =
+            self.ports.range((protocol, published, first)..=(protocol, published, last)).next()?;
+        self.service(*service)
     }
 
     /// Returns the options for a connection on this route, such as load balancing and affinity, from the labels of its
@@ -169,10 +192,12 @@ impl MeshTable {
 
     /// Returns the current destination of a published port.
     pub fn route(&self, protocol: PortProtocol, published: u16) -> Option<MeshRoute> {
-        let ports =
-            self.services().flat_map(|known| known.service.ports.iter().map(move |port| (known, port)));
-        let mut found = ports.filter(|(_, port)| (port.protocol, port.published) == (protocol, published));
-        let (known, port) = found.next()?;
+        let known = self.publisher(protocol, published)?;
+        let port = known
+            .service
+            .ports
+            .iter()
+            .find(|port| (port.protocol, port.published) == (protocol, published))?;
         let service = known.service.id;
         let through = MeshAccess::Published;
         Some(MeshRoute { service, task: None, through, target: port.target, protocol })
@@ -277,8 +302,16 @@ impl MeshTable {
     }
 
     fn set_service(&mut self, id: ServiceId, service: Option<RoutedService>) {
+        let key = |port: &PortConfig| (port.protocol, port.published, id);
+        for port in self.services.get(&id).into_iter().flat_map(|known| &known.service.ports) {
+            self.ports.remove(&key(port));
+        }
+        self.ports.extend(service.iter().flat_map(|service| &service.ports).map(key));
         let Some(service) = service else {
             let Some(known) = self.services.remove(&id) else { return };
+            for endpoint in &known.endpoints {
+                self.tasks.remove(&endpoint.task);
+            }
             let shares = known.endpoints.iter().map(endpoint_digest).chain([service_digest(&known.service)]);
             self.digest = shares.fold(self.digest, u64::wrapping_sub);
             return;
@@ -293,14 +326,10 @@ impl MeshTable {
         }
     }
 
-    fn service_of(&self, task: TaskId) -> Option<ServiceId> {
-        self.services().find(|known| known.endpoint(task).is_some()).map(|known| known.service.id)
-    }
-
     fn set_endpoint(&mut self, task: TaskId, endpoint: Option<RoutedEndpoint>) {
         let service = match &endpoint {
-            Some(endpoint) => Some(endpoint.service),
-            None => self.service_of(task),
+            Some(endpoint) => Some(self.tasks.get(&task).copied().unwrap_or(endpoint.service)),
+            None => self.tasks.remove(&task),
         };
         let Some(known) = service.and_then(|service| self.services.get_mut(&service)) else { return };
         let known = Arc::make_mut(known);
@@ -310,6 +339,7 @@ impl MeshTable {
         }
         match (endpoint, found) {
             (Some(endpoint), found) => {
+                self.tasks.insert(task, known.service.id);
                 self.digest = self.digest.wrapping_add(endpoint_digest(&endpoint));
                 match found {
                     Ok(place) => known.endpoints[place] = endpoint,

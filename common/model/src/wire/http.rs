@@ -2,14 +2,16 @@
 //!
 //! The leader sends the domains that have changed, encrypted like a secret. Nodes keep the table only in memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::assignment::hash_words;
 use super::codec::{encoded_bytes, is_default};
+use crate::map_changes::map_changes;
 use crate::object::http::DomainChallenge;
 use crate::object::sensitive::Sensitive;
 use crate::object::{Cidr, NodeId, ServiceId};
@@ -26,7 +28,7 @@ pub struct HttpTable {
     pub https_port: Option<u16>,
     pub trusted_proxies: Vec<Cidr>,
     /// The keys are domains, or patterns such as `*.example.com`.
-    pub domains: BTreeMap<Arc<str>, Arc<HttpDomain>>,
+    pub domains: OrdMap<Arc<str>, Arc<HttpDomain>>,
     /// The nodes whose health path fails, so that load balancers avoid them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub drained: BTreeSet<NodeId>,
@@ -132,8 +134,8 @@ impl HttpTable {
         self.routes().filter(move |route| route.service == service)
     }
 
-    pub fn services(&self) -> BTreeSet<ServiceId> {
-        self.routes().map(|route| route.service).collect()
+    pub fn has_routes_of(&self, service: ServiceId) -> bool {
+        self.routes_of(service).next().is_some()
     }
 
     /// Returns the parts that convert `before` to this table. Without `before`, they replace any table.
@@ -142,21 +144,18 @@ impl HttpTable {
             http_port: self.http_port,
             https_port: self.https_port,
             trusted_proxies: self.trusted_proxies.clone(),
-            domains: BTreeMap::new(),
+            domains: OrdMap::new(),
             drained: self.drained.clone(),
         };
         let mut part = HttpTablePart { changed: settings(), clears: before.is_none(), ..Default::default() };
         let mut parts = Vec::new();
         let mut bytes = 0;
-        // Both maps are sorted, so one pass finds all differences.
-        let mut known = before.into_iter().flat_map(|before| &before.domains).peekable();
-        for (name, domain) in &self.domains {
-            while let Some((removed, _)) = known.next_if(|(known, _)| *known < name) {
-                part.removed.push(removed.clone());
-            }
-            if known.next_if(|(known, _)| *known == name).is_some_and(|(_, known)| known == domain) {
+        let known = before.map(|before| before.domains.clone()).unwrap_or_default();
+        for (name, _, domain) in map_changes(&known, &self.domains) {
+            let Some(domain) = domain else {
+                part.removed.push(name.clone());
                 continue;
-            }
+            };
             if bytes >= PART_BYTES {
                 let next = HttpTablePart { changed: settings(), ..Default::default() };
                 parts.push(std::mem::replace(&mut part, next));
@@ -165,14 +164,13 @@ impl HttpTable {
             bytes += encoded_bytes(domain);
             part.changed.domains.insert(name.clone(), domain.clone());
         }
-        part.removed.extend(known.map(|(name, _)| name.clone()));
         parts.push(HttpTablePart { is_last: true, ..part });
         parts
     }
 
     /// Applies a part. Returns a copy of the table if it is complete.
     pub fn apply(&mut self, part: HttpTablePart) -> Option<Self> {
-        let mut domains = if part.clears { BTreeMap::new() } else { std::mem::take(&mut self.domains) };
+        let mut domains = if part.clears { OrdMap::new() } else { std::mem::take(&mut self.domains) };
         for name in &part.removed {
             domains.remove(name);
         }
@@ -208,7 +206,10 @@ mod tests {
     fn table(sizes: impl IntoIterator<Item = (u16, usize)>) -> HttpTable {
         let domain = |(name, bytes): (u16, usize)| {
             let certificate = Some(Sensitive::new("x".repeat(bytes)));
-            (name.to_string().into(), Arc::new(HttpDomain { certificate, ..HttpDomain::default() }))
+            (
+                Arc::<str>::from(name.to_string()),
+                Arc::new(HttpDomain { certificate, ..HttpDomain::default() }),
+            )
         };
         HttpTable { domains: sizes.into_iter().map(domain).collect(), ..HttpTable::default() }
     }

@@ -60,7 +60,7 @@ pub fn table(tables: &Tables) -> HttpTable {
         let order = tables.certificate(&host).filter(|_| is_managed);
         let challenge = order.and_then(|order| order.challenge.clone());
         let certificate = certificates.remove(&host).and_then(|found| Some(found.current?.0));
-        (host.into(), Arc::new(HttpDomain { routes, certificate, is_managed, challenge }))
+        (Arc::<str>::from(host), Arc::new(HttpDomain { routes, certificate, is_managed, challenge }))
     };
     HttpTable {
         http_port: Some(state.settings.http_port).filter(is_free),

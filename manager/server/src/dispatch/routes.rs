@@ -51,18 +51,17 @@ impl RouteCache {
         if !cached.is_current && pause.is_zero() {
             cached.is_current = true;
             let tables = store.snapshot();
-            let mut next = control::domains::table(&tables);
+            let next = control::domains::table(&tables);
             let cost = PAUSE_PER_DOMAIN * next.domains.len() as u32
                 + PAUSE_PER_SERVICE * tables.services.len() as u32;
             cached.pace.record(cost, now);
-            // With the same pointers, each session finds the unchanged domains quickly.
-            for (name, domain) in &mut next.domains {
-                if let Some(same) = cached.table.domains.get(name).filter(|known| *known == domain) {
-                    *domain = same.clone();
-                }
-            }
+            // A table that is derived from the previous one lets each session find the changes without reading all domains.
             if *cached.table != next {
-                cached.table = Arc::new(next);
+                let mut derived = HttpTable::clone(&cached.table);
+                for part in next.parts_since(Some(&cached.table)) {
+                    derived.apply(part);
+                }
+                cached.table = Arc::new(derived);
             }
         }
         (cached.table.clone(), (!cached.is_current).then_some(pause))

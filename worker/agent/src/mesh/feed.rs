@@ -7,14 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
 
-use model::object::TaskId;
-use model::rate_limit::Pace;
-use model::time::Clock;
-use model::wire::http::HttpTable;
+use model::map_changes::map_changes;
+use model::object::{ServiceId, TaskId};
+use model::wire::http::{HttpDomain, HttpTable};
 use model::wire::mesh::MeshUpdate;
-use system::clock::{SystemClock, wait_for_pace};
 use tokio::sync::watch;
 use traffic::orders::{LocalTask, TaskLocation, TrafficOrder};
 use traffic::table::MeshTable;
@@ -24,10 +21,6 @@ use super::{KnownNodes, MeshState};
 
 /// Maximum number of services, endpoints or tasks in one order.
 const ORDER_ITEMS_MAX: usize = 1_000;
-/// Both processes read all services for each round of orders. If a large table keeps changing, one round covers many changes.
-const ROUND_PAUSE_PER_SERVICE: Duration = Duration::from_micros(150);
-const ROUND_PAUSE_MAX: Duration = Duration::from_millis(250);
-const ROUND_BURST: Duration = Duration::from_secs(2);
 
 /// An order and its files.
 pub(super) type PreparedOrder = (TrafficOrder, Arc<Vec<OwnedFd>>);
@@ -42,7 +35,6 @@ pub(super) struct OrderFeed {
     listeners: (watch::Receiver<ListenerFiles>, ListenerFiles),
     /// Whether a manager had responded when all tasks were last sent. `None` before they were sent.
     sent_tasks: Option<bool>,
-    pace: Pace,
 }
 
 impl OrderFeed {
@@ -56,13 +48,11 @@ impl OrderFeed {
             locations: (inner.locations.subscribe(), BTreeMap::new()),
             listeners: (inner.listeners.subscribe(), open),
             sent_tasks: None,
-            pace: Pace::new(ROUND_BURST),
         }
     }
 
     /// Waits until `next_orders` may return orders. Cancel safe.
     pub async fn changed(&mut self, inner: &MeshState) {
-        wait_for_pace(&self.pace).await;
         tokio::select! {
             () = inner.agent.mesh_tasks_changed() => {}
             () = inner.agent.wait_for_mesh(), if self.table.1.is_none() => {}
@@ -90,11 +80,6 @@ impl OrderFeed {
         let mut orders = Vec::new();
         self.add_nodes(&mut orders);
         self.add_table(inner, &mut orders);
-        let services = self.table.1.as_ref().map_or(0, |table| table.shared_services().count());
-        self.pace.record(
-            (ROUND_PAUSE_PER_SERVICE * services as u32).min(ROUND_PAUSE_MAX),
-            SystemClock.monotonic(),
-        );
         self.add_routes(&mut orders);
         self.add_tasks(inner, &mut orders);
         let mut changed = changed_entries(&self.containers.1, &containers);
@@ -109,13 +94,15 @@ impl OrderFeed {
         self.locations.1 = locations;
 
         let sent = std::mem::replace(&mut self.listeners.1, listeners.clone());
-        orders
-            .extend(sent.keys().filter(|id| !listeners.contains_key(id)).map(|id| TrafficOrder::Close(*id)));
-        let opened = listeners
-            .into_iter()
-            .filter(|(id, files)| !sent.get(id).is_some_and(|sent| Arc::ptr_eq(sent, files)));
+        let mut opened = Vec::new();
+        for (id, _, files) in map_changes(&sent, &listeners) {
+            match files {
+                Some(files) => opened.push((TrafficOrder::Listen(*id), files.0.clone())),
+                None => orders.push(TrafficOrder::Close(*id)),
+            }
+        }
         let without_files = orders.into_iter().map(|order| (order, Arc::default()));
-        without_files.chain(opened.map(|(id, files)| (TrafficOrder::Listen(id), files))).collect()
+        without_files.chain(opened).collect()
     }
 
     fn add_nodes(&mut self, orders: &mut Vec<TrafficOrder>) {
@@ -161,7 +148,10 @@ impl OrderFeed {
         let before = self.routes.1.replace(routes.clone());
         orders.extend(routes.parts_since(before.as_deref()).into_iter().map(TrafficOrder::Routes));
         // A route makes the tasks of its service reachable, so `add_tasks` must check all of them.
-        if before.unwrap_or_default().services() != routes.services() {
+        let before = before.unwrap_or_default();
+        if map_changes(&before.domains, &routes.domains)
+            .any(|(_, old, new)| services_of(old) != services_of(new))
+        {
             self.sent_tasks = None;
         }
     }
@@ -178,8 +168,7 @@ impl OrderFeed {
         orders.extend(in_parts(&tasks, TrafficOrder::Tasks));
         // `survey` finds the locations of the tasks that can receive connections.
         let is_reachable = |task: &LocalTask| {
-            let is_routed =
-                || self.routes.1.iter().any(|table| table.routes_of(task.service).next().is_some());
+            let is_routed = || self.routes.1.iter().any(|table| table.has_routes_of(task.service));
             task.has_started
                 && (!task.published.is_empty() || !task.client.networks.is_empty() || is_routed())
         };
@@ -197,16 +186,18 @@ impl OrderFeed {
     }
 }
 
+fn services_of(domain: Option<&Arc<HttpDomain>>) -> BTreeSet<ServiceId> {
+    domain.into_iter().flat_map(|domain| &domain.routes).map(|route| route.service).collect()
+}
+
 /// Returns the update that converts `before` to `now`.
 fn difference(before: &MeshTable, now: &MeshTable) -> MeshUpdate {
     let mut update = MeshUpdate::default();
-    let ids = before.services().map(|known| known.service.id);
-    update.services_removed.extend(ids.filter(|id| now.service(*id).is_none()));
-    for known in now.services() {
-        let earlier = before.service(known.service.id);
-        if earlier.is_some_and(|earlier| std::ptr::eq(earlier, known)) {
+    for (id, earlier, known) in now.changes_since(before) {
+        let Some(known) = known else {
+            update.services_removed.push(*id);
             continue;
-        }
+        };
         if earlier.is_none_or(|earlier| earlier.service != known.service) {
             update.services.push(known.service.clone());
         }

@@ -51,7 +51,7 @@ use traffic::table::MeshTable;
 use transport::{Peer, StreamOpener, TransportStream};
 
 pub use self::attach::{LocalTasks, remove_process_rules};
-use self::listeners::Listeners;
+use self::listeners::{ListenerFiles, Listeners};
 use self::problems::{MeshProblems, ProblemTracker};
 use crate::agent::AgentHandle;
 pub use crate::machine::program::missing_network_programs;
@@ -256,7 +256,7 @@ impl Mesh {
     /// tasks continue to run. `traffic::process::end` also ends them.
     pub async fn stop(&self) {
         self.0.tasks.stop().await;
-        self.0.listeners.replace(BTreeMap::new());
+        self.0.listeners.replace(ListenerFiles::new());
         self.0.agent.shared.traffic().set(None);
     }
 }

@@ -3,7 +3,7 @@
 //! If this node cannot listen on a port, it reports the problem and retries, unless another program has the port (see
 //! `foreign_ports`). The other ports are not affected.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
@@ -13,15 +13,12 @@ use std::time::Duration;
 use model::backoff::Backoff;
 use model::object::ports::PortProtocol;
 use model::policy::connections::HOST_IP_LABEL;
-use model::rate_limit::Pace;
-use model::time::Clock;
 use model::wire::http::HttpTable;
-use system::clock::{SystemClock, wait_for_pace};
 use system::shutdown::BackgroundTasks;
 use tokio::net::TcpSocket;
 use traffic::marks::mark;
 use traffic::orders::ListenerId;
-use traffic::table::{MeshTable, PublishedPort};
+use traffic::table::{KnownService, MeshTable, PublishedPort};
 use traffic::udp_path::bind_udp;
 
 use super::MeshState;
@@ -36,9 +33,6 @@ const MESH_BACKLOG_MAX: u32 = 4096;
 const MESH_LISTEN_RETRY_MIN: Duration = Duration::from_millis(200);
 /// Maximum pause between attempts to listen on a published port.
 const MESH_LISTEN_RETRY_MAX: Duration = Duration::from_secs(10);
-/// Each round compares all ports and routes. If they keep changing in a large cluster, one round covers many changes.
-const ROUND_PAUSE_PER_PORT: Duration = Duration::from_micros(200);
-const ROUND_BURST: Duration = Duration::from_secs(2);
 
 /// Opens and closes listeners so that they match the published ports of the known services, and the ports of routes.
 pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
@@ -47,53 +41,90 @@ pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
     let mut table = inner.table.clone();
     let mut routes = inner.agent.shared.http.subscribe();
     let foreign = Arc::new(ForeignPorts::load(inner.state_dir.join("foreign-ports")));
-    let mut pace = Pace::new(ROUND_BURST);
     let mut opening: BTreeMap<PublishedPort, (PortUsers, BackgroundTasks)> = BTreeMap::new();
+    let mut before = WantedPorts::default();
+    let adopted = inner.listeners.subscribe().borrow().clone();
+    let mut changed = BTreeSet::from_iter(adopted.keys().filter_map(ListenerId::published));
     loop {
-        let services = table.borrow_and_update().clone();
-        let http = routes.borrow_and_update().clone();
-        let wanted = wanted_ports(&services, &http);
-        pace.record(
-            ROUND_PAUSE_PER_PORT * (wanted.len() + http.domains.len()) as u32,
-            SystemClock.monotonic(),
-        );
-        let outdated: BTreeMap<_, _>;
-        (opening, outdated) =
-            opening.into_iter().partition(|(port, (users, _))| wanted.get(port) == Some(users));
-        for (port, (_, tasks)) in outdated {
-            tasks.stop().await;
-            inner.problems.set_port(port, None);
+        let now = WantedPorts {
+            table: table.borrow_and_update().clone(),
+            http: routes.borrow_and_update().clone(),
+        };
+        changed.extend(now.candidates_since(&before));
+        // Ports are closed first, because a new listener can have the same number at another address.
+        let mut new = Vec::new();
+        for port in std::mem::take(&mut changed) {
+            let id = ListenerId::Published(port);
+            if now.contains(port) && inner.listeners.is_open(id) {
+                continue;
+            }
+            let users = now.contains(port).then(|| now.users(port));
+            if users.is_some() && opening.get(&port).map(|(users, _)| users) == users.as_ref() {
+                continue;
+            }
+            if let Some((_, tasks)) = opening.remove(&port) {
+                tasks.stop().await;
+                inner.problems.set_port(port, None);
+            }
+            match users {
+                Some(users) => new.push((port, users)),
+                None => inner.listeners.close(id),
+            }
         }
-        inner.listeners.retain(|id| !matches!(id, ListenerId::Published(port) if !wanted.contains_key(port)));
-        for (port, users) in wanted {
-            opening.entry(port).or_insert_with(|| {
-                let tasks = inner.tasks.child();
-                tasks.spawn_until_stopped(open_published(
-                    inner.clone(),
-                    foreign.clone(),
-                    port,
-                    users.clone(),
-                ));
-                (users, tasks)
-            });
+        for (port, users) in new {
+            let tasks = inner.tasks.child();
+            tasks.spawn_until_stopped(open_published(inner.clone(), foreign.clone(), port, users.clone()));
+            opening.insert(port, (users, tasks));
         }
+        before = now;
         tokio::select! {
             Ok(()) = table.changed() => {}
             Ok(()) = routes.changed() => {}
             else => return,
         }
-        wait_for_pace(&pace).await;
     }
 }
 
-fn wanted_ports(table: &MeshTable, http: &HttpTable) -> BTreeMap<PublishedPort, PortUsers> {
-    let user = |id| (id, table.service(id).map_or(0, |known| known.service.force_update));
-    let published = table.published().into_iter().map(|(port, service)| (port, [user(service)].into()));
-    let of_routes = http.http_port.into_iter().chain(http.https_port).map(|port| {
-        let users = http.routes().map(|route| user(route.service)).collect();
-        (PublishedPort { protocol: PortProtocol::Tcp, port, address: None }, users)
-    });
-    published.chain(of_routes).collect()
+/// The services and routes that determine the ports of this node.
+#[derive(Default)]
+struct WantedPorts {
+    table: Arc<MeshTable>,
+    http: Arc<HttpTable>,
+}
+
+impl WantedPorts {
+    fn of_routes(&self) -> impl Iterator<Item = PublishedPort> {
+        let ports = self.http.http_port.into_iter().chain(self.http.https_port);
+        ports.map(|port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None })
+    }
+
+    /// Returns the ports that can have been added or removed, or can have other users.
+    fn candidates_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = PublishedPort> {
+        let services =
+            self.table.changes_since(&before.table).flat_map(|(_, old, new)| old.into_iter().chain(new));
+        services.flat_map(|known| known.published()).chain(before.of_routes()).chain(self.of_routes())
+    }
+
+    fn contains(&self, port: PublishedPort) -> bool {
+        let publisher = self.table.publisher(port.protocol, port.port);
+        publisher
+            .into_iter()
+            .flat_map(KnownService::published)
+            .chain(self.of_routes())
+            .any(|wanted| wanted == port)
+    }
+
+    fn users(&self, port: PublishedPort) -> PortUsers {
+        let user = |id| (id, self.table.service(id).map_or(0, |known| known.service.force_update));
+        if self.of_routes().any(|of_routes| of_routes == port) {
+            return self.http.routes().map(|route| user(route.service)).collect();
+        }
+        self.table
+            .publisher(port.protocol, port.port)
+            .map(|known| user(known.service.id))
+            .into_iter()
+            .collect()
+    }
 }
 
 async fn open_published(

@@ -28,7 +28,7 @@ use transport::mux::{Mux, MuxLane, MuxRole};
 
 use super::drops::RecentDrops;
 use super::feed::{OrderFeed, PreparedOrder};
-use super::listeners::ListenerFiles;
+use super::listeners::{ListenerFiles, SharedFiles};
 use super::problems::TrafficProblem;
 use super::{MeshState, relay};
 
@@ -204,7 +204,9 @@ async fn greet(inner: &Arc<MeshState>, socket: UnixStream) -> io::Result<(Traffi
     let greeting = async {
         while listeners.len() < LISTENERS_MAX {
             match channel.receive().await? {
-                (Some(TrafficGreeting::Listener(id)), files) => drop(listeners.insert(id, Arc::new(files))),
+                (Some(TrafficGreeting::Listener(id)), files) => {
+                    drop(listeners.insert(id, SharedFiles(Arc::new(files))))
+                }
                 (Some(TrafficGreeting::Ready { node, program, pid }), _) if node == inner.node => {
                     return Ok((program, pid));
                 }

@@ -50,7 +50,7 @@ fn zone() -> Zone {
         KnownService { service: service(2, "hidden", OTHER, [10, 0, 2, 2]), endpoints: Vec::new() },
     ];
     let mut zone = Zone::default();
-    zone.replace_services(all.map(Arc::new).iter());
+    zone.add_services(all.map(Arc::new).iter());
     zone
 }
 

@@ -141,6 +141,6 @@ fn zone() -> Zone {
         Arc::new(KnownService { service: db, endpoints: (10..200).map(endpoint).collect() }),
     ];
     let mut zone = Zone::default();
-    zone.replace_services(all.iter());
+    zone.add_services(all.iter());
     zone
 }

@@ -148,7 +148,7 @@ fn zone() -> Zone {
         Arc::new(KnownService { service: many, endpoints: endpoints.collect() }),
     ];
     let mut zone = Zone::default();
-    zone.replace_services(all.iter());
+    zone.add_services(all.iter());
     zone
 }
 
@@ -244,7 +244,7 @@ async fn names_are_told_over_udp_and_tcp() {
         assert_eq!(texts(&ask_over_tcp(&mut stream, name).await.unwrap()), ["10.0.0.9"], "{name}");
     }
     // A change of the services affects the next response.
-    scene.zone.write().unwrap().replace_services(std::iter::empty());
+    *scene.zone.write().unwrap() = Zone::default();
     assert_eq!(code(&ask_over_tcp(&mut stream, "web.").await.unwrap()), ResponseCode::NXDomain);
 }
 

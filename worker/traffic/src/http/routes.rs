@@ -1,9 +1,10 @@
 //! The routes and certificates of this node, by domain. Unchanged routes keep their state when the table changes.
 
-use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
+use imbl::{OrdMap, OrdSet};
+use model::map_changes::map_changes;
 use model::object::ServiceId;
 use model::policy::http_syntax::wildcard_of;
 use model::rate_limit::{RateLimiter, client_network};
@@ -17,13 +18,14 @@ use super::password::PasswordCheck;
 /// Number of clients whose requests a route counts. At the limit, the client that was idle longest is forgotten.
 const RATE_CLIENTS_MAX: usize = 4_096;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct RouteIndex {
     pub table: HttpTable,
     /// The number of routes.
     pub count: usize,
-    domains: HashMap<Arc<str>, Arc<ServedDomain>>,
-    ports: BTreeSet<(ServiceId, u16)>,
+    domains: OrdMap<Arc<str>, Arc<ServedDomain>>,
+    /// The service, the port and the domain of each open route.
+    ports: OrdSet<(ServiceId, u16, Arc<str>)>,
 }
 
 #[derive(Default)]
@@ -41,15 +43,25 @@ pub struct ServedRoute {
 
 impl RouteIndex {
     pub fn new(table: HttpTable, before: &Self) -> Self {
-        let served = |(name, source): (&Arc<str>, &Arc<HttpDomain>)| {
-            let known = before.domains.get(name).cloned().unwrap_or_default();
-            let is_same = known.source == *source;
-            (name.clone(), if is_same { known } else { Arc::new(ServedDomain::new(source.clone(), &known)) })
-        };
-        let domains = table.domains.iter().map(served).collect();
-        let open = table.routes().filter(|route| !route.is_closed);
-        let ports = open.map(|route| (route.service, route.port)).collect();
-        Self { count: table.routes().count(), table, domains, ports }
+        let mut index = before.clone();
+        for (name, _, source) in map_changes(&before.table.domains, &table.domains) {
+            index.set_domain(name, source);
+        }
+        Self { table, ..index }
+    }
+
+    fn set_domain(&mut self, name: &Arc<str>, source: Option<&Arc<HttpDomain>>) {
+        let port = |route: &HttpRoute| (route.service, route.port, name.clone());
+        let known = self.domains.remove(name).unwrap_or_default();
+        self.count -= known.routes.len();
+        for route in &known.source.routes {
+            self.ports.remove(&port(route));
+        }
+        if let Some(source) = source {
+            self.count += source.routes.len();
+            self.ports.extend(source.routes.iter().filter(|route| !route.is_closed).map(port));
+            self.domains.insert(name.clone(), Arc::new(ServedDomain::new(source.clone(), &known)));
+        }
     }
 
     /// Returns the first route that matches. A wildcard only applies to domains without routes of their own.
@@ -65,7 +77,8 @@ impl RouteIndex {
 
     /// Returns `true` if a route leads to this port of the service, so that other nodes may connect to it.
     pub fn leads_to(&self, service: ServiceId, port: u16) -> bool {
-        self.ports.contains(&(service, port))
+        let next = self.ports.get_next(&(service, port, Arc::default()));
+        next.is_some_and(|next| (next.0, next.1) == (service, port))
     }
 
     /// Returns `Some(true)` for the port of HTTPS, and `Some(false)` for the port of HTTP.
@@ -103,5 +116,36 @@ impl ServedRoute {
                 .expect("no holder panics")
                 .try_acquire(&client_network(client), SystemClock.monotonic())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each domain leads to the port 80 of a service.
+    fn table(domains: &[(&str, u128)]) -> HttpTable {
+        let domain = |(name, service): &(&str, u128)| {
+            let route = HttpRoute { service: ServiceId(*service), port: 80, ..HttpRoute::default() };
+            (Arc::<str>::from(*name), Arc::new(HttpDomain { routes: vec![route], ..HttpDomain::default() }))
+        };
+        HttpTable { domains: domains.iter().map(domain).collect(), ..HttpTable::default() }
+    }
+
+    #[test]
+    fn port_stays_reachable_until_its_last_route_is_removed() {
+        let mut index = RouteIndex::default();
+        #[rustfmt::skip]
+        let steps: [(&[_], _); 4] = [ // domains, whether routes lead to the services 1 and 2
+            (&[("a", 1), ("b", 1)], [true, false]),
+            (&[("b", 1)],           [true, false]),
+            (&[("b", 2)],           [false, true]),
+            (&[],                   [false, false]),
+        ];
+        for (domains, expected) in steps {
+            index = RouteIndex::new(table(domains), &index);
+            assert_eq!([1, 2].map(|service| index.leads_to(ServiceId(service), 80)), expected, "{domains:?}");
+            assert_eq!((index.count, index.domains.len()), (domains.len(), domains.len()));
+        }
     }
 }

@@ -13,19 +13,14 @@ use super::{AddressOwner, Zone};
 use crate::table::KnownService;
 
 impl Zone {
-    /// Replaces the known services by `all`. Services whose `Arc` is still the same are skipped.
-    pub fn replace_services<'a>(&mut self, all: impl Iterator<Item = &'a Arc<KnownService>>) {
-        let mut removed: BTreeSet<ServiceId> = self.services.keys().copied().collect();
-        for known in all {
-            removed.remove(&known.service.id);
-            self.set(known.service.id, Some(known));
-        }
-        removed.into_iter().for_each(|id| self.set(id, None));
+    /// Adds or replaces these services.
+    pub fn add_services<'a>(&mut self, services: impl Iterator<Item = &'a Arc<KnownService>>) {
+        services.for_each(|known| self.set(known.service.id, Some(known)));
     }
 
-    fn set(&mut self, id: ServiceId, known: Option<&Arc<KnownService>>) {
+    /// Adds or replaces a service, or removes it if `known` is `None`.
+    pub fn set(&mut self, id: ServiceId, known: Option<&Arc<KnownService>>) {
         let before = match known {
-            Some(known) if self.services.get(&id).is_some_and(|before| Arc::ptr_eq(before, known)) => return,
             Some(known) => self.services.insert(id, known.clone()),
             None => self.services.remove(&id),
         };

@@ -80,7 +80,7 @@ fn known(services: Vec<RoutedService>, endpoints: Vec<RoutedEndpoint>) -> Vec<Ar
 
 fn zone(services: Vec<RoutedService>, endpoints: Vec<RoutedEndpoint>) -> Zone {
     let mut zone = Zone::default();
-    zone.replace_services(known(services, endpoints).iter());
+    zone.add_services(known(services, endpoints).iter());
     zone
 }
 
@@ -88,14 +88,9 @@ fn zone(services: Vec<RoutedService>, endpoints: Vec<RoutedEndpoint>) -> Zone {
 /// removed.
 fn with(zone: &Zone, id: u128, change: impl FnOnce(&mut KnownService) -> bool) -> Zone {
     let mut next = zone.clone();
-    let mut all = zone.services.clone();
-    let mut known = KnownService::clone(&all[&ServiceId(id)]);
-    if change(&mut known) {
-        all.insert(ServiceId(id), Arc::new(known))
-    } else {
-        all.remove(&ServiceId(id))
-    };
-    next.replace_services(all.values());
+    let mut known = KnownService::clone(&zone.services[&ServiceId(id)]);
+    let is_kept = change(&mut known);
+    next.set(ServiceId(id), is_kept.then(|| Arc::new(known)).as_ref());
     next
 }
 
@@ -488,14 +483,17 @@ proptest! {
     fn what_was_before_leaves_nothing_behind(before in some_zone(), after in some_zone()) {
         let mut zone = zone(before.0, before.1);
         let now = known(after.0, after.1);
-        zone.replace_services(now.iter());
+        for id in Vec::from_iter(zone.services.keys().copied()) {
+            zone.set(id, now.iter().find(|known| known.service.id == id));
+        }
+        zone.add_services(now.iter());
         let mut fresh = Zone::default();
-        fresh.replace_services(now.iter());
+        fresh.add_services(now.iter());
         prop_assert_eq!(&zone.services, &fresh.services);
         prop_assert_eq!(&zone.by_name, &fresh.by_name);
         prop_assert_eq!(&zone.by_hostname, &fresh.by_hostname);
         prop_assert_eq!(&zone.by_address, &fresh.by_address);
-        zone.replace_services(std::iter::empty());
+        now.iter().for_each(|known| zone.set(known.service.id, None));
         prop_assert!(zone.services.is_empty() && zone.by_name.is_empty() && zone.by_address.is_empty());
     }
 }

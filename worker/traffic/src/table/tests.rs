@@ -62,7 +62,7 @@ fn rollout_divides_connections_regardless_of_the_number_of_tasks() {
 fn ports_lead_to_their_service() {
     let table = table(&[service(1, 8080), service(2, 9090)], &[]);
     let opening = |port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None };
-    assert!(table.published().into_keys().eq([opening(8080), opening(9090)]));
+    assert!(table.services().flat_map(KnownService::published).eq([opening(8080), opening(9090)]));
     let way = published(2);
     assert_eq!(table.route(PortProtocol::Tcp, 9090), Some(way));
     assert_eq!(table.route(PortProtocol::Udp, 9090), None);
@@ -151,12 +151,25 @@ fn the_less_busy_of_two_is_picked_and_load_evens_out() {
 }
 
 #[test]
+fn indexes_follow_a_port_to_another_service_and_forget_removed_services() {
+    let before =
+        table(&[service(1, 9090), service(2, 8080)], &[endpoint(1, 1, 1, false), endpoint(2, 2, 1, false)]);
+    let mut change = MeshChange::default();
+    let services = vec![service(1, 8080)];
+    change.add(MeshUpdate { services, services_removed: vec![ServiceId(2)], ..MeshUpdate::default() });
+    assert_eq!(before.with(&change, false), table(&[service(1, 8080)], &[endpoint(1, 1, 1, false)]));
+}
+
+#[test]
 fn a_port_may_be_listened_on_at_one_address() {
     let one = labelled(&[("swarm.host-ip.8080", "127.0.0.1")], service(1, 8080));
     let all = labelled(&[("swarm.host-ip.8080", "127.0.0.1")], service(2, 9090));
     let table = table(&[one, all], &[]);
-    let openings: Vec<_> =
-        table.published().into_keys().map(|opening| (opening.port, opening.address)).collect();
+    let openings: Vec<_> = table
+        .services()
+        .flat_map(KnownService::published)
+        .map(|opening| (opening.port, opening.address))
+        .collect();
     assert_eq!(openings, [(8080, Some([127, 0, 0, 1].into())), (9090, None)]);
 }
 

@@ -64,7 +64,7 @@ impl TaskRunner {
 impl CheckedTask {
     async fn next_result(self, known: Option<RouteCheck>) -> RouteCheck {
         let mut http = self.agent.http.subscribe();
-        if http.wait_for(|table| table.routes_of(self.service).next().is_some()).await.is_err() {
+        if http.wait_for(|table| table.has_routes_of(self.service)).await.is_err() {
             return pending().await;
         }
         let addresses = loop {

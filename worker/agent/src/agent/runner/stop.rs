@@ -12,7 +12,7 @@ impl TaskRunner {
     pub(super) fn needs_drain(&self) -> bool {
         let service = self.desired.assigned.service;
         let is_published = || self.desired.spec.ports.iter().any(|port| port.mode == PublishMode::Ingress);
-        let is_routed = || self.shared.http.borrow().routes_of(service).next().is_some();
+        let is_routed = || self.shared.http.borrow().has_routes_of(service);
         self.stopping.is_some() && !self.drained && (is_published() || is_routed() || self.has_substitute())
     }
 

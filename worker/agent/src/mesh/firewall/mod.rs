@@ -111,11 +111,9 @@ fn runs_containers(inner: &MeshState) -> bool {
 }
 
 fn published_ports(listeners: &ListenerFiles) -> BTreeSet<PublishedPort> {
-    let published = listeners.keys().filter_map(|id| match id {
-        ListenerId::Published(port) => Some(*port),
-        ListenerId::Control | ListenerId::Nodes(_) | ListenerId::Redirected(_) | ListenerId::Dns(_) => None,
-    });
-    published
+    listeners
+        .keys()
+        .filter_map(ListenerId::published)
         .filter(|port| port.address.is_none_or(|address| address.is_ipv4() && !address.is_loopback()))
         .collect()
 }

@@ -112,11 +112,10 @@ async fn only_a_few_requests_of_a_client_wait_for_a_challenge() {
     let (scene, port) = start(&[PeerBehaviour::ServesHttp], Vec::new()).await;
     let table = |challenge| HttpTable {
         http_port: Some(port),
-        domains: [(
+        domains: imbl::OrdMap::unit(
             "a".into(),
             Arc::new(HttpDomain { is_managed: true, challenge, ..HttpDomain::default() }),
-        )]
-        .into(),
+        ),
         ..HttpTable::default()
     };
     scene.world.agent.set_routes(table(None));
