@@ -39,6 +39,17 @@ pub const SNAPSHOT_CHUNK_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a write or a linearizable read waits for a leader before it fails. Clients thus get the error within
 /// two seconds after the loss of the leader, although the loss is not detected immediately.
 pub const LEADER_WAIT: Duration = Duration::from_millis(1_600);
+
+/// Returns the additional time for which the leader of a cluster with this number of nodes can be silent, before Raft and
+/// gossip treat it as failed. Each node must connect to a new leader. In a large cluster, this can overload the new leader,
+/// and cause the next election.
+pub fn leader_patience(nodes: usize) -> Duration {
+    const FEW_NODES_MAX: usize = 16;
+    const PER_NODE_MS: u64 = 15;
+    const PATIENCE_MAX: Duration = Duration::from_secs(4);
+    Duration::from_millis(nodes.saturating_sub(FEW_NODES_MAX) as u64 * PER_NODE_MS).min(PATIENCE_MAX)
+}
+
 /// Maximum time until the response to an API request about cluster objects begins.
 pub const API_REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
 /// Maximum length of the reason why a secret provider has not returned a value. Even with multi-byte characters, the

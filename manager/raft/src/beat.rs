@@ -9,6 +9,7 @@ use std::time::Duration;
 use model::time::{Clock, Monotonic};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
+use store::ClusterStore;
 
 use super::timing::RaftTiming;
 use super::types::OpenRaft;
@@ -59,13 +60,14 @@ fn timer_action(leads: bool, members: usize, silence: Option<Duration>, timing: 
 }
 
 /// Sends heartbeats and controls the election timer until openraft stops.
-pub async fn run(raft: &OpenRaft, timing: RaftTiming, leader_contact: &LeaderContact) {
+pub async fn run(raft: &OpenRaft, timing: RaftTiming, leader_contact: &LeaderContact, store: &ClusterStore) {
     let mut metrics = raft.server_metrics();
     loop {
         let (leads, members) = {
             let now = metrics.borrow_and_update();
             (now.state == ServerState::Leader, now.membership_config.nodes().count())
         };
+        let timing = timing.for_nodes(store.snapshot().nodes.len());
         let beat = timer_action(leads, members, leader_contact.elapsed(), timing);
         raft.runtime_config().tick(beat == TimerAction::RunElectionTimer);
         let rest = match beat {
@@ -94,6 +96,16 @@ pub async fn run(raft: &OpenRaft, timing: RaftTiming, leader_contact: &LeaderCon
 mod tests {
     use super::*;
     use model::object::cluster::LivenessPreset;
+
+    #[test]
+    fn only_the_leader_of_a_large_cluster_can_be_silent_for_seconds() {
+        for (nodes, silence_ms, is_replaced) in [(16, 450, true), (200, 3_000, false), (10_000, 4_450, true)]
+        {
+            let timing = RaftTiming::of(LivenessPreset::Lan).for_nodes(nodes);
+            let action = timer_action(false, 3, Some(Duration::from_millis(silence_ms)), timing);
+            assert_eq!(action == TimerAction::RunElectionTimer, is_replaced, "{nodes} nodes");
+        }
+    }
 
     #[test]
     fn election_timer_runs_only_after_the_leader_lease_has_expired() {

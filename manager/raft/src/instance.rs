@@ -104,6 +104,7 @@ impl RaftComponents {
             resolve: self.resolve.clone(),
             clock: self.clock.clone(),
             timing,
+            store: self.store.clone(),
             snapshots: snapshots.clone(),
             acknowledgements: self.acknowledgements.clone(),
             failure: self.failure.clone(),
@@ -120,7 +121,8 @@ impl RaftComponents {
         let beating = raft.clone();
         let compacting = raft.clone();
         let leader_contact = self.leader_contact.clone();
-        tasks.spawn_until_stopped(async move { beat::run(&beating, timing, &leader_contact).await });
+        let store = self.store.clone();
+        tasks.spawn_until_stopped(async move { beat::run(&beating, timing, &leader_contact, &store).await });
         tasks.spawn_until_stopped(async move { compaction.run(compacting).await });
         let server = RaftServer::new(
             raft.clone(),

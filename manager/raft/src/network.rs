@@ -28,6 +28,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::de::DeserializeOwned;
+use store::ClusterStore;
 use system::frame::{MessageError, expect_message, read_message, write_frame, write_message};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use transport::{Peer, StreamKind, Transport, TransportError, TransportStream};
@@ -49,7 +50,7 @@ const SNAPSHOT_INSTALL_TIME_MAX: Duration = Duration::from_secs(120);
 /// Function that returns the current address of a node according to gossip, or `None` if gossip has no address.
 pub type AddressResolver = Arc<dyn Fn(NodeId) -> Option<SocketAddr> + Send + Sync>;
 
-/// Creates a client for each member, and a separate client for the heartbeats to this member.
+/// Creates the clients for the other members.
 #[derive(Clone)]
 pub struct RaftClientFactory {
     pub raft_id: u64,
@@ -59,6 +60,7 @@ pub struct RaftClientFactory {
     pub resolve: AddressResolver,
     pub clock: Arc<dyn Clock>,
     pub timing: RaftTiming,
+    pub store: ClusterStore,
     pub snapshots: Arc<Snapshots>,
     pub acknowledgements: Arc<Acknowledgements>,
     pub failure: FailureLatch,
@@ -68,8 +70,6 @@ pub struct RaftClient {
     network: RaftClientFactory,
     target: u64,
     member: RaftMember,
-    /// `true` if this client only sends heartbeats. A late heartbeat is useless, so heartbeats have a shorter timeout.
-    heartbeats: bool,
 }
 
 /// Why a request to another manager failed.
@@ -117,11 +117,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
     type Network = RaftClient;
 
     async fn new_client(&mut self, target: u64, member: &RaftMember) -> RaftClient {
-        RaftClient { network: self.clone(), target, member: member.clone(), heartbeats: false }
-    }
-
-    async fn new_heartbeat_client(&mut self, target: u64, member: &RaftMember) -> RaftClient {
-        RaftClient { network: self.clone(), target, member: member.clone(), heartbeats: true }
+        RaftClient { network: self.clone(), target, member: member.clone() }
     }
 }
 
@@ -129,6 +125,13 @@ impl RaftClient {
     fn hello(&self) -> RaftHello {
         let acknowledged = self.network.acknowledgements.of(self.target);
         RaftHello { from: self.network.raft_id, to: self.target, addr: self.network.addr, acknowledged }
+    }
+
+    /// Returns how long a response can take. The timeouts of openraft are shorter, but a late response still shows that the
+    /// member is available, and each timeout can cost a new connection.
+    fn response_wait(&self, option: &RPCOption) -> Duration {
+        let timing = self.network.timing.for_nodes(self.network.store.snapshot().nodes.len());
+        option.soft_ttl().max(timing.election_max)
     }
 
     async fn open(&self, kind: StreamKind) -> Result<TransportStream, RaftCallError> {
@@ -241,7 +244,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(RaftRequestBody::Append(request), option.soft_ttl()).await
+        self.call(RaftRequestBody::Append(request), self.response_wait(&option)).await
     }
 
     fn stream_append<'s, S>(
@@ -253,13 +256,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         S: futures_util::Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            // Openraft passes a timeout that is meant for heartbeats. Log entries need more time, because the follower
-            // can have a slow disk, and because the stream can require a new connection.
-            let time = if self.heartbeats {
-                option.soft_ttl()
-            } else {
-                option.soft_ttl().max(self.network.timing.election_max)
-            };
+            let time = self.response_wait(&option);
             let stream = match within(time, self.open(StreamKind::RaftAppend)).await {
                 Ok(stream) => stream,
                 Err(error) => {
@@ -295,7 +292,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(RaftRequestBody::Vote(request), option.soft_ttl()).await
+        self.call(RaftRequestBody::Vote(request), self.response_wait(&option)).await
     }
 
     async fn pre_vote(
@@ -303,7 +300,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(RaftRequestBody::PreVote(request), option.soft_ttl()).await
+        self.call(RaftRequestBody::PreVote(request), self.response_wait(&option)).await
     }
 
     async fn full_snapshot(

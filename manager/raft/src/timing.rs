@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use model::limits::leader_patience;
 use model::object::cluster::LivenessPreset;
 
 /// Heartbeat interval and election timeouts of the Raft group.
@@ -29,5 +30,11 @@ impl RaftTiming {
             election_min: Duration::from_millis(election_min),
             election_max: Duration::from_millis(election_max),
         }
+    }
+
+    /// Extends the lease of the leader in a large cluster. Openraft keeps the shorter lease, which only permits elections
+    /// earlier than `beat` starts them.
+    pub(crate) fn for_nodes(self, nodes: usize) -> Self {
+        Self { election_max: self.election_max + leader_patience(nodes), ..self }
     }
 }
