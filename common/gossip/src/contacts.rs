@@ -17,8 +17,9 @@ use super::roster::{GossipNode, Roster};
 /// A node that has been down for longer than this time is only considered in about every third call of
 /// `pick_merge_target`.
 const LONG_DOWN: Duration = Duration::from_secs(300);
-/// Approximate number of nodes that contact the same failed node in each interval (`GossipPreset::merge_period`),
-/// regardless of the cluster's size.
+/// Approximate number of nodes that contact a failed node in each interval (`GossipPreset::merge_period`), regardless of the
+/// size of the cluster and of the number of failed nodes. Each attempt costs a handshake, and a node that returns also
+/// contacts the cluster itself.
 const CALLERS_WANTED: usize = 8;
 
 /// The nodes that this node can contact to find the cluster.
@@ -78,7 +79,7 @@ impl Contacts {
 
     /// Returns a node to contact that is not an active member, usually because it is down, so that both sides of a
     /// healed partition find each other. In a large cluster, the result is often `None`: many nodes call this function,
-    /// and only a few of them have to contact the same failed node.
+    /// and only a few of them have to contact failed nodes.
     pub fn pick_merge_target(
         &mut self,
         roster: &Roster,
@@ -100,13 +101,11 @@ impl Contacts {
         };
         let down: Vec<GossipIdentity> =
             roster.all().filter(|member| worth_a_call(member)).map(|member| member.id).collect();
-        // All active nodes miss the same managers.
-        let calls_managers =
-            patient_turn && fraction(rng) * (roster.active().count() as f64) < CALLERS_WANTED as f64;
-        let absent = self.absent(roster).filter(|_| calls_managers).map(|peer| self.latest(peer, roster));
-        let everybody = roster.all().count();
-        let wanted = (down.len() * CALLERS_WANTED) as f64 / everybody.max(1) as f64;
-        let called = (fraction(rng) < wanted).then(|| down.choose(&mut *rng).copied()).flatten();
+        if fraction(rng) * roster.active().count() as f64 >= CALLERS_WANTED as f64 {
+            return None;
+        }
+        let absent = self.absent(roster).filter(|_| patient_turn).map(|peer| self.latest(peer, roster));
+        let called = down.choose(&mut *rng).copied();
         called.or_else(|| absent.choose(rng))
     }
 

@@ -5,6 +5,7 @@
 //! guaranteed ones.
 
 pub mod cluster;
+mod costs;
 
 use std::collections::BTreeSet;
 
@@ -418,27 +419,6 @@ fn dead_nodes_are_forgotten_after_an_hour() {
         }
         world.restart(4);
         assert!(world.settle(seconds(5)).is_some());
-    });
-}
-
-#[test]
-fn idle_cluster_sends_little_and_makes_no_handshakes() {
-    const NODES: usize = 100;
-    const SECONDS: u64 = 60;
-    seeds(1, |seed| {
-        let mut world = GossipWorld::converged(seed, NODES);
-        world.connections.leader = Some(LEADER);
-        world.with_membership(LEADER, |membership, now| membership.lead(now, 1));
-        world.run(seconds(30));
-        world.connections.handshakes = 0;
-        world.connections.wire_bytes = 0;
-        world.run(seconds(SECONDS));
-        let bytes = world.connections.wire_bytes / SECONDS / NODES as u64;
-        let connections =
-            (MANAGERS..NODES).map(|node| world.connections.count(node, world.now)).max().unwrap();
-        println!("{NODES} idle nodes: {bytes} bytes per second and node, at most {connections} connections");
-        assert_eq!(world.connections.handshakes, 0);
-        assert!(bytes <= 1_200 && connections <= 20, "{bytes} bytes, {connections} connections");
     });
 }
 

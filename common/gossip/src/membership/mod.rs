@@ -123,6 +123,8 @@ pub struct GossipMembership {
     /// Members that this node has declared down while it was isolated.
     isolated_verdicts: Vec<GossipIdentity>,
     leading: Option<u64>,
+    /// The leader, and the time at which it has missed the first probe since its last message.
+    silent_leader: Option<(NodeId, Monotonic)>,
     push: FactPush,
     join_period: Duration,
     compare_period: Duration,
@@ -194,6 +196,7 @@ impl GossipMembership {
             suspicions: BTreeMap::new(),
             isolated_verdicts: Vec::new(),
             leading: None,
+            silent_leader: None,
             push: FactPush::default(),
             join_period: JOIN_PERIOD_MIN,
             compare_period: COMPARE_PERIOD_MIN,
@@ -255,11 +258,13 @@ impl GossipMembership {
         match self.foca.handle_data(packet, &mut self.outbox) {
             Ok(()) => {
                 self.health.message_received();
+                self.silent_leader.take_if(|(leader, _)| *leader == from);
                 match header.message {
                     Message::Ack(_) => self.probe_answered(from),
                     Message::ForwardedAck { origin, .. } => {
                         self.probed.take_if(|probed| *probed == origin);
                         self.suspicions.remove(&origin.node);
+                        self.silent_leader.take_if(|(leader, _)| *leader == origin.node);
                     }
                     _ => {}
                 }

@@ -5,6 +5,7 @@
 //! undetected for seconds.
 
 use foca::{Incarnation, Member as Update, Message, State, Timer};
+use model::limits::leader_patience;
 use model::object::NodeId;
 use model::time::Monotonic;
 
@@ -19,6 +20,8 @@ const SUSPECT_PROBES: u32 = 6;
 /// Maximum number of silent members that this node watches at the same time. Each one causes attempts to connect, which
 /// would further slow down an overloaded node.
 const SILENT_MEMBERS_MAX: usize = 16;
+/// The same for a node that is probably cut off, and would otherwise try to connect to the whole cluster.
+const ISOLATED_SILENT_MEMBERS_MAX: usize = 2;
 
 impl GossipMembership {
     pub(super) fn watch(&mut self, now: Monotonic) {
@@ -31,7 +34,9 @@ impl GossipMembership {
 
     /// Probes the next active node in the order of IDs. Skips nodes that are suspected or are being probed.
     fn watch_next(&mut self, now: Monotonic) {
-        if self.suspicions.len() + self.awaiting_response.len() >= SILENT_MEMBERS_MAX {
+        let silent_max =
+            if self.health.is_isolated() { ISOLATED_SILENT_MEMBERS_MAX } else { SILENT_MEMBERS_MAX };
+        if self.suspicions.len() + self.awaiting_response.len() >= silent_max {
             return;
         }
         let me = self.me().node;
@@ -74,6 +79,9 @@ impl GossipMembership {
     /// Suspects a member that has not responded. From now on, it is probed directly until it responds or is declared
     /// down.
     pub(super) fn suspect(&mut self, member: GossipIdentity, now: Monotonic) {
+        if self.is_slow_leader(member.node, now) {
+            return;
+        }
         let seen = self.foca.iter_members().find(|seen| *seen.id() == member);
         let Some(incarnation) = seen.map(|seen| seen.incarnation()) else { return };
         self.apply(Update::new(member, incarnation, State::Suspect));
@@ -89,6 +97,18 @@ impl GossipMembership {
             self.notify_managers(&Update::new(member, incarnation, State::Suspect));
             self.probe_suspect(member, incarnation, now);
         }
+    }
+
+    /// Records a missed probe. Returns `true` if the node is the leader, and has been silent for less than `leader_patience`.
+    /// Every node would have to process a suspicion, and would report it to the leader.
+    fn is_slow_leader(&mut self, node: NodeId, now: Monotonic) -> bool {
+        if self.leader().is_none_or(|hint| hint.node != node) {
+            return false;
+        }
+        let awake = self.health.awake(now);
+        self.silent_leader.take_if(|(silent, _)| *silent != node);
+        let (_, since) = *self.silent_leader.get_or_insert((node, awake));
+        awake.since(since) < leader_patience(self.foca.num_members() + 1)
     }
 
     /// Probes a suspect and informs it of the suspicion. The header of its response then refutes the suspicion.

@@ -11,6 +11,8 @@ use model::time::Monotonic;
 const HANDSHAKE_TIME: Duration = Duration::from_millis(1);
 /// One round trip for TLS, and one for the confirmation.
 const HANDSHAKE_ROUND_TRIPS: u32 = 2;
+/// Time after which an unanswered handshake fails, and the next datagram starts another one.
+const ATTEMPT_TIME: Duration = Duration::from_millis(1_300);
 /// Bytes that both nodes send for a new connection, including the search for the size of packets.
 const HANDSHAKE_BYTES: u64 = 20_000;
 /// Bytes that Ethernet, IP, UDP and QUIC add to a datagram, including its share of the acknowledgements.
@@ -23,7 +25,10 @@ pub struct SimulatedConnections {
     busy_until: BTreeMap<usize, Monotonic>,
     /// Index of the leader. Its connections never become idle, because each node has a session with it.
     pub leader: Option<usize>,
+    /// The time at which each node has last started to connect to a node that did not respond.
+    attempts: BTreeMap<[usize; 2], Monotonic>,
     pub handshakes: u64,
+    pub unanswered_handshakes: u64,
     pub wire_bytes: u64,
 }
 
@@ -45,6 +50,14 @@ impl SimulatedConnections {
         };
         self.open.insert(nodes, leaves_at..leaves_at.plus(CONNECTION_IDLE_TIME_MAX));
         leaves_at
+    }
+
+    /// Records a datagram from the first node that cannot reach the second one.
+    pub fn send_in_vain(&mut self, nodes: [usize; 2], now: Monotonic) {
+        if self.attempts.get(&nodes).is_none_or(|began| now.since(*began) >= ATTEMPT_TIME) {
+            self.attempts.insert(nodes, now);
+            self.unanswered_handshakes += 1;
+        }
     }
 
     pub fn close_all(&mut self, node: usize) {

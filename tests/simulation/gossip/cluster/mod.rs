@@ -351,6 +351,9 @@ impl GossipWorld {
             if self.nodes[to].id != peer.node {
                 continue;
             }
+            if self.nodes[to].membership.is_none() || !self.network.connects(index, to) {
+                self.connections.send_in_vain([index, to], self.now);
+            }
             if let Some(delay) = self.network.transmit(index, to, payload.len()) {
                 let leaves_at = self.connections.send([index, to], payload.len(), 2 * delay, self.now);
                 self.schedule(leaves_at.plus(delay), GossipWorldEvent::Deliver { from: index, to, payload });
