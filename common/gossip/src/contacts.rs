@@ -8,7 +8,7 @@ use model::member_state::MemberState;
 use model::object::NodeId;
 use model::time::Monotonic;
 use rand::rngs::StdRng;
-use rand::seq::{IndexedRandom, IteratorRandom};
+use rand::seq::IteratorRandom;
 use transport::Peer;
 
 use super::identity::GossipIdentity;
@@ -17,9 +17,8 @@ use super::roster::{GossipNode, Roster};
 /// A node that has been down for longer than this time is only considered in about every third call of
 /// `pick_merge_target`.
 const LONG_DOWN: Duration = Duration::from_secs(300);
-/// Approximate number of nodes that contact a failed node in each interval (`GossipPreset::merge_period`), regardless of the
-/// size of the cluster and of the number of failed nodes. Each attempt costs a handshake, and a node that returns also
-/// contacts the cluster itself.
+/// Approximate number of attempts of the whole cluster to contact failed nodes, in each `GossipPreset::merge_period`. Each
+/// attempt costs a handshake, and a node that returns also contacts the cluster itself.
 const CALLERS_WANTED: usize = 8;
 
 /// The nodes that this node can contact to find the cluster.
@@ -99,14 +98,12 @@ impl Contacts {
             let recently = now.since(member.since) < LONG_DOWN;
             member.state == MemberState::Down && (recently || patient_turn)
         };
-        let down: Vec<GossipIdentity> =
-            roster.all().filter(|member| worth_a_call(member)).map(|member| member.id).collect();
         if fraction(rng) * roster.active().count() as f64 >= CALLERS_WANTED as f64 {
             return None;
         }
         let absent = self.absent(roster).filter(|_| patient_turn).map(|peer| self.latest(peer, roster));
-        let called = down.choose(&mut *rng).copied();
-        called.or_else(|| absent.choose(rng))
+        let down = roster.all().filter(|member| worth_a_call(member)).map(|member| member.id);
+        down.chain(absent).choose(rng)
     }
 
     /// Returns `true` if there are nodes that `pick_merge_target` can select. A single call can still return `None`.

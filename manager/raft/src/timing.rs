@@ -32,8 +32,8 @@ impl RaftTiming {
         }
     }
 
-    /// Extends the lease of the leader in a large cluster. Openraft keeps the shorter lease, which only permits elections
-    /// earlier than `beat` starts them.
+    /// Extends the lease of the leader in a large cluster. Openraft keeps the shorter lease, so a member grants its vote
+    /// earlier than it starts an election itself.
     pub(crate) fn for_nodes(self, nodes: usize) -> Self {
         Self { election_max: self.election_max + leader_patience(nodes), ..self }
     }
