@@ -1,12 +1,17 @@
-//! Notices that another program has deleted the rules of the Docker Engine, as `nft flush ruleset` does. Containers then
-//! cannot connect to other machines, and the engine only creates its rules again when it starts.
+//! Notices that another program has deleted the rules of the Docker Engine, as `nft flush ruleset` and `iptables -F`
+//! do. Containers then cannot connect to other machines, or are no longer isolated. The engine only creates its rules again
+//! when it starts.
 //!
 //! Pure.
 
+use std::collections::BTreeSet;
+
 use model::object::node::{NodeProblem, NodeProblemKind};
 
-/// The beginning of a line that defines the engine's rules: in `iptables-save`, in `nft`, and with the engine's own table.
-const DEFINITIONS: [&str; 3] = [":DOCKER ", "chain DOCKER ", "table ip docker-bridges "];
+/// The chains to which the engine's rules for forwarding and for address translation jump. Flushing keeps the chains themselves.
+const CHAINS: [&str; 2] = ["DOCKER-USER", "DOCKER"];
+/// Replaces these chains if the engine uses nftables directly.
+const OWN_TABLE: &str = "table ip docker-bridges ";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EngineRules {
@@ -20,21 +25,34 @@ pub enum EngineRules {
 impl EngineRules {
     /// `rules` is the output of `restrictions::read_rules`.
     pub fn after(self, rules: &str) -> Self {
-        let is_definition = |line: &str| DEFINITIONS.iter().any(|start| line.trim_start().starts_with(start));
         match self {
-            _ if rules.lines().any(is_definition) => Self::Present,
+            _ if are_complete(rules) => Self::Present,
             Self::NeverSeen => Self::NeverSeen,
             Self::Present | Self::Deleted => Self::Deleted,
         }
     }
 
     pub fn problem(self) -> Option<NodeProblem> {
-        let text = "a program has deleted the firewall rules of the Docker Engine, so containers cannot connect to other \
+        let text = "a program has deleted the firewall rules of the Docker Engine, so containers can fail to reach other \
                     machines. Restore them there with `systemctl restart docker`, and remove `flush ruleset` from the \
                     settings of the firewall";
         (self == Self::Deleted)
             .then(|| NodeProblem { kind: NodeProblemKind::ClosedOutput, text: text.into() })
     }
+}
+
+fn are_complete(rules: &str) -> bool {
+    // The output of `iptables-save` comes first, and has no lines that begin with `table`.
+    let mut is_ipv4 = true;
+    let mut targets = BTreeSet::new();
+    for line in rules.lines() {
+        if line.starts_with("table ") {
+            is_ipv4 = line.starts_with("table ip ");
+        }
+        let jump = line.rsplit_once(" -j ").or_else(|| line.rsplit_once("jump "));
+        targets.extend(jump.filter(|_| is_ipv4).map(|(_, target)| target.trim()));
+    }
+    rules.contains(OWN_TABLE) || CHAINS.iter().all(|chain| targets.contains(chain))
 }
 
 #[cfg(test)]
@@ -46,10 +64,12 @@ mod tests {
         let mut state = EngineRules::default();
         for (rules, is_reported) in [
             ("", false),
-            ("*nat\n:DOCKER - [0:0]", false),
-            ("*filter\n:DOCKER-USER - [0:0]", true),
+            ("-A FORWARD -j DOCKER-USER\n-A PREROUTING -j DOCKER", false),
+            (":DOCKER-USER - [0:0]\n-A PREROUTING -j DOCKER\ntable ip6 filter {\n\tjump DOCKER-USER", true),
+            ("table ip nat {\n\tjump DOCKER\ntable ip filter {\n\tcounter jump DOCKER-USER", false),
+            (":DOCKER - [0:0]\n-A FORWARD -j DOCKER-USER", true),
             ("", true),
-            ("table ip nat {\n\tchain DOCKER {", false),
+            ("table ip docker-bridges {", false),
         ] {
             state = state.after(rules);
             assert_eq!(state.problem().is_some(), is_reported, "{rules}");
