@@ -1,12 +1,14 @@
 //! Tests of a node's session with a simulated manager, in virtual time.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
 use model::object::TaskState;
 use model::object::TaskState::*;
 use model::random::SeededRandom;
 use system::shutdown::BackgroundTasks;
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncRead, DuplexStream, ReadBuf};
 use tokio::sync::mpsc;
 
 use super::*;
@@ -159,6 +161,24 @@ async fn silence_of_a_manager_is_no_rejection() {
     let _stream = manager.session().await;
     manager.state.wait_for(|state| !state.was_rejected).await.unwrap();
     manager.tasks.stop().await;
+}
+
+/// Fails like a stream of QUIC whose connection is lost.
+struct LostConnection;
+
+impl AsyncRead for LostConnection {
+    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Err(io::ErrorKind::NotConnected.into()))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn connection_that_is_lost_during_the_registration_is_no_rejection() {
+    let stream = TransportStream { send: Box::new(tokio::io::sink()), recv: Box::new(LostConnection) };
+    let about = NodeAnnouncement { description: NodeDescription::default(), addr: "127.0.0.1:2".into() };
+    let key = ValueDecryptionKey::generate(&mut SeededRandom::new(1, "session"));
+    let end = establish(Box::pin(async { Ok(stream) }), about, key.public()).await.err();
+    assert!(matches!(end, Some(SessionEnd::Lost(_))), "{end:?}");
 }
 
 #[tokio::test(start_paused = true)]
