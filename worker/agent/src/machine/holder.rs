@@ -65,6 +65,12 @@ impl PortHolder {
     pub fn is_swarm(&self) -> bool {
         self.process.as_ref().is_some_and(|(name, _)| matches!(name.as_str(), "swarm" | "swarm-traffic"))
     }
+
+    /// Returns `false` if this can be a socket that the node is just closing. Such a socket belongs to Swarm, or to no process
+    /// any more. `before` is the holder at the previous attempt.
+    pub fn is_lasting(&self, before: Option<&Self>) -> bool {
+        before == Some(self) || self.process.is_some() && !self.is_swarm()
+    }
 }
 
 impl fmt::Display for PortHolder {
@@ -129,6 +135,14 @@ pub fn port_name(protocol: PortProtocol, port: u16) -> String {
 mod tests {
     use super::*;
     use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+
+    #[test]
+    fn socket_of_swarm_or_of_no_process_only_counts_when_it_is_found_twice() {
+        let of = |name: Option<&str>| PortHolder { process: name.map(|name| (name.into(), 7)) };
+        let [nginx, own, unknown] = [Some("nginx"), Some("swarm-traffic"), None].map(of);
+        assert!(nginx.is_lasting(None) && own.is_lasting(Some(&own)) && unknown.is_lasting(Some(&unknown)));
+        assert!(!own.is_lasting(None) && !unknown.is_lasting(None) && !unknown.is_lasting(Some(&own)));
+    }
 
     #[test]
     fn the_holder_of_a_port_is_found_until_it_closes_the_port() {

@@ -43,8 +43,9 @@ pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
     let foreign = Arc::new(ForeignPorts::load(inner.state_dir.join("foreign-ports")));
     let mut opening: BTreeMap<PublishedPort, (PortUsers, BackgroundTasks)> = BTreeMap::new();
     let mut before = WantedPorts::default();
-    let adopted = inner.listeners.subscribe().borrow().clone();
-    let mut changed = BTreeSet::from_iter(adopted.keys().filter_map(ListenerId::published));
+    // A copy of the adopted listeners would keep their sockets open.
+    let mut changed =
+        BTreeSet::from_iter(inner.listeners.subscribe().borrow().keys().filter_map(ListenerId::published));
     loop {
         let now = WantedPorts {
             table: table.borrow_and_update().clone(),
@@ -145,6 +146,7 @@ async fn open_published(
     let id = ListenerId::Published(opening);
     let key = (protocol, port);
     let mut backoff = Backoff::new(MESH_LISTEN_RETRY_MIN, MESH_LISTEN_RETRY_MAX);
+    let mut last_holder = None;
     let problem = loop {
         if let Some(holder) = foreign.holder(key, &users).filter(|_| !inner.listeners.is_open(id)) {
             break Some(explain_holder(&inner, opening, &holder, &users));
@@ -155,6 +157,10 @@ async fn open_published(
         if error.kind() != io::ErrorKind::AddrInUse {
             inner.problems.set_port(opening, Some(explain_error(&inner, &error, opening)));
         } else if let Some(holder) = find_holder(&inner, opening, address).await {
+            if !holder.is_lasting(last_holder.replace(holder.clone()).as_ref()) {
+                tokio::time::sleep(MESH_LISTEN_RETRY_MIN).await;
+                continue;
+            }
             let name = holder.to_string();
             inner.problems.set_port(opening, Some(explain_holder(&inner, opening, &name, &users)));
             if !is_of_task && !holder.is_swarm() {

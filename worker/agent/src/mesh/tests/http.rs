@@ -161,6 +161,8 @@ async fn routes_apply_their_rules() {
     let cases = [ // request, host, further headers, status, part of the response
         ("GET /x?y",      "A:1",      forged, 200, "\"x-forwarded-for\": \"127.0.0.1\""),
         ("GET /",         "b",        "",     404, "no route"),
+        ("GET http://a",  "a",        "",     200, "task 1 / "),
+        ("GET http://a?y", "a",       "",     200, "task 1 /?y "),
         ("GET /api/x?y",  "a",        "",     200, "task 1 /x?y"),
         ("GET /api",      "a",        "",     200, "\"x-in\": \"1\""),
         ("GET /api",      "a",        "",     200, "x-out: 2"),

@@ -1,6 +1,7 @@
 //! Tests of the mesh of one node with real sockets. Its traffic process runs as a part of the test. The other
 //! nodes are simulated, and only respond through the daemon.
 
+mod changes;
 mod http;
 
 use std::io;
@@ -136,7 +137,11 @@ fn launch_in_test(socket: OwnedFd) -> io::Result<Option<Child>> {
 impl MeshFixture {
     /// Starts a mesh with one simulated node per entry of `answers`. Node 1 behaves like the first entry.
     fn new(answers: &[PeerBehaviour]) -> Self {
-        let world = AgentFixture::new(&[]);
+        Self::on(AgentFixture::new(&[]), answers)
+    }
+
+    /// Like `new`, on a node whose traffic process can already run.
+    fn on(world: AgentFixture, answers: &[PeerBehaviour]) -> Self {
         let (asked, suspected) = (Arc::<Mutex<Vec<_>>>::default(), Arc::<Mutex<Vec<_>>>::default());
         let peer = |(node, answer)| {
             (Peer { node: NodeId(node), addr: (HERE, 1).into() }, answer != PeerBehaviour::IsAway)
