@@ -32,9 +32,13 @@ async fn a_killed_leader_is_replaced_and_comes_back() {
     }
     let version = group.write(&create_node(written, 50)).await;
     group.all_reach(version).await;
-    let states: Vec<_> = group.members.values().map(|member| member.store.snapshot()).collect();
-    assert_eq!(states[0].nodes.len() as u64, written + 1);
-    assert!(states.iter().all(|state| *state == states[0]), "the members have different states");
+    assert_eq!(group.members[&1].store.snapshot().nodes.len() as u64, written + 1);
+    // A repeated proposal or a new leader can still add an entry, which the members apply at different times.
+    wait_until("the members have the same state", || {
+        let states: Vec<_> = group.members.values().map(|member| member.store.snapshot()).collect();
+        states.iter().all(|state| *state == states[0])
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
