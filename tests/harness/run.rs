@@ -83,6 +83,8 @@ fn run() -> &'static TestRun {
     static RUN: OnceLock<TestRun> = OnceLock::new();
     RUN.get_or_init(|| {
         let (base, id) = (std::env::temp_dir(), std::process::id());
+        // Process IDs repeat within minutes. Wait for the guard of an earlier process with this ID, which would kill our daemons.
+        let _ = std::fs::File::open(folder_of(&base, id)).and_then(|earlier| earlier.lock());
         // Clean up after test runs that were killed together with their guard. This includes an earlier process that
         // had the same ID as this one.
         for dead in runs_to_clean_up(&base, id) {
