@@ -17,8 +17,8 @@ use crate::machine::Bridge;
 use crate::mesh::MeshState;
 use crate::runtime::docker::container_processes;
 
-/// A query for the address of `swarm-probe`. The node responds to names without a dot itself.
-const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x0bswarm-probe\0\0\x01\0\x01";
+/// A query in the class CHAOS. The node refuses it at once, so the response does not depend on another server.
+const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x0bswarm-probe\0\0\x01\0\x03";
 const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 /// Number of queries without a response after which the tasks count as blocked.
 const QUERIES_MAX: u32 = 4;
