@@ -21,6 +21,7 @@
 # seaweedfs  S3 server for backups of volumes (the program weed); only installed if micromamba is available
 # actionlint checks the workflow for GitHub in the guide; only installed if micromamba is available
 # traefik    reverse proxy that tests deploy; only installed if micromamba is available
+# opentofu, rclone, fuse3  tools that must work, with Docker's provider and a new Compose; these also need micromamba
 # docker-compose  starts the project that `swarm stack import` takes over
 # cargo-nextest   runs the tests of several programs at the same time (tests/run.sh)
 # cargo-deny licences, bans and sources of the dependencies
@@ -55,6 +56,7 @@ need nginx nginx-light
 need etcd etcd-server
 need curl curl
 need jq jq
+need fusermount3 fuse3
 [ -x /usr/bin/python3 ] || missing+=(python3)
 need strace strace
 need wrk wrk
@@ -87,11 +89,11 @@ if ! docker info >/dev/null 2>&1; then
   timeout 120 sh -c 'until docker info >/dev/null 2>&1; do sleep 1; done' || docker info
 fi
 
-# from_conda PROGRAM PACKAGE: installs a missing program from conda-forge, if micromamba is available.
+# from_conda PROGRAM PACKAGE…: installs a missing program from conda-forge, if micromamba is available.
 from_conda() {
   if command -v "$1" >/dev/null 2>&1 || ! command -v micromamba >/dev/null 2>&1; then return; fi
   local cargo_home=${CARGO_HOME:-$HOME/.cargo}
-  if timeout 300 micromamba create --quiet --yes --prefix "$cargo_home/$1" --channel conda-forge "$2"; then
+  if timeout 300 micromamba create --quiet --yes --prefix "$cargo_home/$1" --channel conda-forge "${@:2}"; then
     mkdir -p "$cargo_home/bin"
     ln -sf "$cargo_home/$1/bin/$1" "$cargo_home/bin/"
   fi
@@ -99,6 +101,8 @@ from_conda() {
 # These versions are exact, because the options of the servers change often.
 from_conda weed seaweedfs=4.18
 from_conda traefik traefik=3.7.1
+from_conda tofu opentofu terraform-provider-docker=4.2.0 docker-compose=5.5.1
+from_conda rclone rclone
 from_conda actionlint actionlint=1.7
 # These save minutes. If they are not available, the next steps build them.
 from_conda cargo-deny "cargo-deny>=$cargo_deny_version_min,<=$cargo_deny_version"

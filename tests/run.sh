@@ -33,7 +33,9 @@ needs 'the kernel module nft_meta_bridge' containers_are_isolated_without_the_ru
 needs SeaweedFS scheduled_backup_to_s3 'command -v weed'
 needs actionlint passes_actionlint 'command -v actionlint'
 needs keepalived entry::speed:: 'command -v keepalived'
-needs Traefik stacks::traefik:: 'command -v traefik'
+needs Traefik '/(stacks|tools)::traefik::/' 'command -v traefik'
+needs 'OpenTofu and Compose' '/tools::(opentofu|compose)::/' 'command -v tofu'
+needs 'rclone and FUSE' tools::volume_plugin:: 'command -v rclone && test -c /dev/fuse'
 
 if [ "${1:-}" = all ]; then
   shift

@@ -227,7 +227,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         match entry.path() {
             path if path.is_dir() => found.extend(contents(&path)),
             path if name_of(&path) == "raft.reserve" => {} // the manager never reads it
-            path if name_of(&path) == "traffic.sock" => {}
+            path if name_of(&path).ends_with(".sock") => {}
             path if name_of(&path) == "history" => {} // damage only causes a warning
             path => match fs::read(&path) {
                 // A running manager has renamed or deleted a snapshot since the folder was listed.

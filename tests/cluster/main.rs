@@ -58,6 +58,7 @@ mod secrets;
 mod service_clients;
 mod stacks;
 mod survival;
+mod tools;
 mod upgrades;
 mod volumes;
 mod wall_clock;

@@ -102,6 +102,7 @@ https() {
   swarm http acme --email admin@example.com --directory "https://$NET.254:14000/dir" --ca-file pebble.pem
   (cd shop && swarm stack deploy --build)
   for i in 1 2 3; do eventually prints shop visit $i; done
+  prints shop_web on 1 docker --context swarm service ls
 }
 
 commands_can_be_repeated() {

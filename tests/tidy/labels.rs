@@ -6,10 +6,11 @@ use crate::{SourceFile, Violations, is_test, is_within, rust};
 
 const POLICY: &str = "common/model/src/policy/";
 
-const PERMITTED: [&str; 6] = [
+const PERMITTED: [&str; 7] = [
     POLICY,
     "cli/",
     // These files write records into objects of the Docker Engine, which are no settings of users.
+    "common/model/src/object/container_networks.rs",
     "manager/api/src/cluster_view/",
     "worker/agent/src/runtime/docker/names.rs",
     "worker/agent/src/runtime/docker/volumes.rs",

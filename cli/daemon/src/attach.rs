@@ -67,7 +67,9 @@ async fn request_from_managers(
             Err(error) => reason = format!("{error:#}"),
         }
     }
-    let names: Vec<&str> = request.networks.iter().map(|network| network.network.as_str()).collect();
+    let left = request.existing.as_ref().and_then(|container| container.leaves.as_deref());
+    let names: Vec<&str> =
+        request.networks.iter().map(|network| network.network.as_str()).chain(left).collect();
     Err(ApiError::unavailable(format!(
         "network {} does not exist in the engine of this node, and no manager could check the cluster: {reason}",
         names.join(", ")

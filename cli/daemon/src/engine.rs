@@ -13,7 +13,7 @@ use agent::runtime::docker::{EngineHealth, EngineProgress};
 use api::{EngineInfo, describe_engine, ping_engine};
 use model::error_chain::Report;
 use model::limits::{DESCRIBE_PERIOD, ENGINE_DESCRIBE_TIME_MAX, ENGINE_SILENCE_MAX};
-use model::object::node::EngineDescription;
+use model::object::node::{EngineDescription, NodeProblem, NodeProblemKind};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -46,6 +46,7 @@ pub struct EngineState {
     is_dead: bool,
     /// The engine answers pings, but completes no operation.
     hangs: bool,
+    is_in_swarm_mode: bool,
     pub description: Option<EngineDescription>,
     /// Folder with the engine's images, containers and volumes.
     pub data_folder: Option<PathBuf>,
@@ -58,6 +59,13 @@ enum PingOutcome {
 }
 
 impl EngineState {
+    pub fn swarm_mode_problem(&self) -> Option<NodeProblem> {
+        let text = "its Docker Engine is also in Docker's Swarm mode, so `docker service` can reach the wrong cluster. After the \
+                    migration, run `docker --context default swarm leave --force` on the node";
+        self.is_in_swarm_mode
+            .then(|| NodeProblem { kind: NodeProblemKind::DockerSwarmMode, text: text.into() })
+    }
+
     pub fn is_available(&self) -> bool {
         matches!(self.ping, Some(PingOutcome::Responded)) && !self.hangs
     }
@@ -147,11 +155,14 @@ impl EngineWatch {
             warn!(socket = %self.socket.display(), "docker engine completes no operation, this node gets no new containers");
         }
         match described {
-            Ok(EngineInfo { description, data_folder }) => {
+            Ok(EngineInfo { description, data_folder, is_in_swarm_mode }) => {
                 let description = Some(description);
                 let data_folder = Some(data_folder);
                 self.state.send_if_modified(|state| {
-                    let is_changed = state.description != description || state.data_folder != data_folder;
+                    let is_changed = state.description != description
+                        || state.data_folder != data_folder
+                        || state.is_in_swarm_mode != is_in_swarm_mode;
+                    state.is_in_swarm_mode = is_in_swarm_mode;
                     state.description = description;
                     state.data_folder = data_folder;
                     is_changed

@@ -24,11 +24,12 @@ use model::engine_api::mesh::MeshView;
 use model::engine_api::system::{DebugInfo, GossipMember};
 use model::identity::UnlockKey;
 use model::limits::JOIN_WAIT;
+use model::object::container_networks::NetworkedContainer;
 use model::object::{AccessRole, NodeId, NodeRole, TaskId, TaskState};
 use model::wire::attach::AttachRequest;
 use model::wire::session::GoodbyeReason;
 use system::blob::BlobFolder;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tracing::{error, info, warn};
 use transport::identity_file::{self, IdentityFile, LockedIdentity, StoredIdentity};
 use transport::{OpenStreamError, TransportStream};
@@ -531,6 +532,18 @@ impl ApiHost for NodeHost {
         if let Some(attachments) = self.running().and_then(|running| running.attachments.clone()) {
             attachments.detach(task);
         }
+    }
+
+    fn watch_start<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Option<oneshot::Sender<()>>> {
+        Box::pin(async move { self.running()?.attachments.clone()?.watch_start(container).await })
+    }
+
+    fn networked_containers(&self) -> Vec<NetworkedContainer> {
+        self.running().map(|running| running.agent.networked_containers()).unwrap_or_default()
+    }
+
+    fn docker_socket(&self) -> Option<String> {
+        Some(self.running()?.setup.docker_socket.as_ref()?.to_str()?.into())
     }
 
     fn task_container(&self, name: &str) -> Option<(String, TaskState)> {

@@ -18,8 +18,9 @@ use super::state::StateFolder;
 const FORMER_NODE: &str = "former-node";
 /// Files and folders in the state folder that contain no data of users.
 #[rustfmt::skip]
-const STATE_NAMES: [&str; 20] = [
-    "audit", "blobs", "daemon.log", "daemon.log.1", "data-runs", "foreign-host-ports", "foreign-ports", "identity.pem",
+const STATE_NAMES: [&str; 22] = [
+    "audit", "blobs", "connected-containers", "daemon.log", "daemon.log.1", "data-runs", "docker.sock",
+    "foreign-host-ports", "foreign-ports", "identity.pem",
     "image-records", "leases", "lock", "node.json", "processes", "raft", "raft.id", "raft.old", "raft.reserve", "tasks",
     "traffic.sock", FORMER_NODE,
 ];

@@ -178,6 +178,8 @@ async fn daemon(
     let _lock = lock::lock(folder.path(), &folder.lock_file())?;
     let (socket, listener) = ApiSocket::listen(args.host().socket(), args.group.as_deref(), &mut stored)?;
     let cluster = if args.no_cluster_socket { None } else { listen_cluster(&args, &mut stored) };
+    let engine = engine_socket(&args.engine);
+    let docker = engine.as_ref().and_then(|_| listen_docker(&args, &mut stored));
     let task_folder = std::path::absolute(args.host().socket().with_extension("tasks"))?;
     let (task_sockets, task_listeners) = TaskSockets::resume(task_folder, &mut stored);
     let task_sockets = Arc::new(task_sockets);
@@ -191,7 +193,6 @@ async fn daemon(
         None => None,
     };
     let tasks = BackgroundTasks::new();
-    let engine = engine_socket(&args.engine);
     let runtimes = runtimes::offered_runtimes(&args.runtimes, engine.is_some());
     let describer = Describer {
         name: args.node_name.clone(),
@@ -218,6 +219,7 @@ async fn daemon(
         boot: reboot::MachineBoot::find(&args),
         files: TaskFiles::new(args.secrets_dir()),
         task_sockets: task_sockets.clone(),
+        docker_socket: docker.as_ref().map(|(socket, _)| socket.path().into()),
         clock,
         audit: audit.clone(),
         api_streams,
@@ -231,6 +233,9 @@ async fn daemon(
     let served =
         ApiServer::new(Arc::new(host.clone()), EngineSettings { socket: engine }, audit.clone(), api.child());
     api.spawn(served.clone().serve_socket(listener));
+    if let Some((_, listener)) = docker {
+        api.spawn(served.clone().serve_socket(listener));
+    }
     api.spawn(served.clone().serve_nodes(streams_of_nodes));
     let cluster_socket = cluster.map(|(socket, listener)| {
         api.spawn(served.clone().serve_cluster_socket(listener));
@@ -294,6 +299,19 @@ fn listen_cluster(args: &Args, stored: &mut StoredListeners) -> Option<(ApiSocke
             None
         }
     }
+}
+
+/// Listens on the socket for containers that mount `docker.sock`. Its file is never deleted, not even by a reboot: the engine
+/// can start these containers before the daemon, and would create a folder instead.
+fn listen_docker(args: &Args, stored: &mut StoredListeners) -> Option<(ApiSocket, UnixListener)> {
+    let path = std::path::absolute(args.state_dir().join("docker.sock")).ok()?;
+    let warn = |error: &anyhow::Error| {
+        warn!(
+            error = format!("{error:#}"),
+            "could not create docker.sock, so containers get the engine's socket"
+        );
+    };
+    ApiSocket::listen(&path, None, stored).inspect_err(warn).ok()
 }
 
 fn api_names(options: &[String]) -> ApiServerNames {

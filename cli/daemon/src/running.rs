@@ -77,6 +77,8 @@ pub struct NodeSetup {
     /// Stores the secrets and configs of this node's tasks as files in memory.
     pub files: Arc<TaskFiles>,
     pub task_sockets: Arc<crate::task_sockets::TaskSockets>,
+    /// The socket that containers get if they mount `docker.sock`.
+    pub docker_socket: Option<std::path::PathBuf>,
     pub clock: Arc<dyn Clock>,
     pub audit: Audit,
     /// Sends requests from users on other nodes to the API server of this daemon.
@@ -396,6 +398,7 @@ impl RunningNode {
             .filter(|_| nix::unistd::geteuid().is_root());
         engine
             .into_iter()
+            .chain(describer.engine_state().borrow().swarm_mode_problem())
             .chain(programs)
             .chain(disks)
             .chain(api)

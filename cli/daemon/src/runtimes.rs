@@ -67,6 +67,8 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
                     foreign_ports: setup.folder.path().join("foreign-host-ports"),
                     data_runs: setup.folder.path().join("data-runs"),
                     image_records: Some(setup.folder.path().join("image-records")),
+                    connected_containers: setup.folder.path().join("connected-containers"),
+                    docker_socket: setup.docker_socket.clone(),
                 };
                 let docker = DockerRuntime::new(settings, tasks);
                 engine.observe(docker.engine_progress());

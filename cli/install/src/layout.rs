@@ -109,6 +109,7 @@ pub fn stop() -> anyhow::Result<()> {
 /// Removes the installation. The node must have left its cluster, and its daemon must have stopped.
 pub fn remove(method: InstallMethod) -> anyhow::Result<()> {
     remove_preparation()?;
+    crate::docker_context::remove()?;
     if User::from_name(TRAFFIC_USER)?.is_some() {
         run(&["userdel", TRAFFIC_USER])?;
     }

@@ -22,6 +22,7 @@ use model::engine_api::system::{DebugInfo, GossipMember, LocalNodeState, RaftSta
 use model::error_chain::Report;
 use model::identity::UnlockKey;
 use model::object::cluster::{Authority, ExternalAuthority};
+use model::object::container_networks::NetworkedContainer;
 use model::object::http::AcmeAccount;
 use model::object::notification::{Notification, NotificationTarget};
 use model::object::project_blobs::BlobDigest;
@@ -36,6 +37,7 @@ use model::wire::logs::LogRequest;
 use store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
 use system::backup::BackupMeta;
 use system::blob::BlobFolder;
+use tokio::sync::oneshot;
 use transport::{OpenStreamError, TransportStream};
 use volume_io::VolumeNodes;
 
@@ -113,6 +115,21 @@ pub trait ApiHost: Send + Sync + 'static {
 
     /// Releases the attachment of a container that the Docker Engine could not create.
     fn detach(&self, _: TaskId) {}
+
+    /// Must be called before the engine starts a container for a user. The caller drops the result after the start.
+    fn watch_start<'a>(&'a self, _container: &'a str) -> BoxFuture<'a, Option<oneshot::Sender<()>>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Returns the containers of this node that the cluster knows. Requires no manager. Never waits.
+    fn networked_containers(&self) -> Vec<NetworkedContainer> {
+        Vec::new()
+    }
+
+    /// Returns the path of the socket that containers get if they mount `docker.sock`, or `None` outside a cluster.
+    fn docker_socket(&self) -> Option<String> {
+        None
+    }
 
     /// Returns the complete ID of the container of a task on this node, and the state of the task. If the task runs as
     /// a process, returns the ID of the task instead. The name is `web.1` or `web.1.<task id>`. Requires no manager.
@@ -320,7 +337,7 @@ pub struct BlobCopies {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerAttachment {
     pub task: TaskId,
-    /// Local Docker network of this node. It replaces all networks in the client's request.
+    /// Local Docker network of this node. It replaces the cluster networks in the client's request.
     pub network: String,
     /// DNS server of the container: this node. `None` if this node runs no DNS server for containers.
     pub resolver: Option<IpAddr>,

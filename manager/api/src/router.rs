@@ -16,11 +16,12 @@ use system::clock::SystemClock;
 use tracing::{Instrument, debug, warn};
 
 use super::access::caller::{ApiCaller, CallerIdentity, require_role};
+use super::access::redact;
 use super::audit::record::PendingAuditRecord;
 use super::cluster::system::SERVER_NAME;
 use super::cluster_view::handlers::respond;
 use super::container::forward::{forward, node_facts};
-use super::container::operators;
+use super::container::{descriptions, operators};
 use super::context::{ApiCall, ApiContext};
 use super::engine::exchange::was_forwarded;
 use super::http::body::HttpBody;
@@ -284,11 +285,25 @@ impl Router {
             return Err(ApiError::new(StatusCode::LOOP_DETECTED, reason));
         }
         let context = &*self.context.for_caller(&call.caller);
+        if descriptions::is_description(call.method().as_str(), &call.target.segments) {
+            let role = call.role();
+            return descriptions::complete(context, role, self.respond(context, route, call).await?).await;
+        }
+        if call.role() == AccessRole::Viewer && call.target.segments == ["volumes"] {
+            return descriptions::edit(self.respond(context, route, call).await?, redact::volumes).await;
+        }
+        self.respond(context, route, call).await
+    }
+
+    async fn respond(&self, context: &ApiContext, route: Option<&Route>, call: ApiCall) -> ApiResult {
         let limit = route.map_or(TimeLimit::Engine, |route| route.time_limit);
         call.connection.may_pause.set(limit.may_pause() || responder::of_all_nodes(&call).is_some());
         let path = &call.target.segments;
         if call.role() < AccessRole::Admin {
-            if operators::is_permitted(call.method().as_str(), path) {
+            // A task that can list all containers can also inspect them. No other request of a viewer passes `admit`.
+            let sees_all =
+                call.role() == AccessRole::Viewer && call.caller.is_task() && context.limit.is_none();
+            if operators::is_permitted(call.method().as_str(), path) && !sees_all {
                 if !operators::is_query(path) {
                     self.check_with_leader(&call.caller).await?;
                 }

@@ -17,7 +17,7 @@ use super::cluster::{
 };
 use super::container::commit::commit;
 use super::container::forward::forward_to_engine;
-use super::container::operators;
+use super::container::{descriptions, operators};
 use super::context::{ApiCall, ApiContext};
 use super::http::response::ApiResult;
 use super::network::{containers, handlers as networks};
@@ -133,7 +133,9 @@ routes! {
     GET    "networks/*"                    Viewer   Rejected Stream  networks::inspect;
     POST   "networks/create"               Operator Always   Stream  networks::create;
     DELETE "networks/*"                    Operator Always   Stream  networks::remove;
-    POST   "networks/*/connect"            Admin    Always   Stream  networks::connect;
+    POST   "networks/*/connect"            Admin    Always   Engine  containers::change_networks;
+    POST   "networks/*/disconnect"         Admin    Always   Engine  containers::change_networks;
+    POST   "containers/*/start"            Admin    Always   Engine  containers::start;
     POST   "containers/create"             Admin    Always   Engine  containers::create;
     GET    "containers/*/attach/ws"        Admin    Always   Engine  forward_to_engine;
     POST   "commit"                        Admin    Always   Engine  commit;
@@ -254,7 +256,7 @@ pub(crate) fn least_role(route: Option<&Route>) -> AccessRole {
 }
 
 /// Like `least_role`, but tasks with any role can list containers, images and volumes. These lists contain no
-/// environment variables. Operators can use the containers of their stacks.
+/// environment variables. Viewers can inspect containers, and operators can use the containers of their stacks.
 pub(crate) fn least_role_of(
     caller: &ApiCaller,
     route: Option<&Route>,
@@ -263,7 +265,7 @@ pub(crate) fn least_role_of(
 ) -> AccessRole {
     let is_list = method == "GET"
         && (path == ["containers", "json"] || path == ["images", "json"] || path == ["volumes"]);
-    if is_list && caller.is_task() {
+    if is_list && caller.is_task() || descriptions::is_inspection(method, path) {
         AccessRole::Viewer
     } else if operators::is_permitted(method, path) {
         AccessRole::Operator
@@ -421,7 +423,8 @@ mod tests {
                 POST swarm/x/stacks/s, POST swarm/x/stacks/s/rollback, DELETE swarm/x/stacks/s, \
                 POST swarm/x/images/known-layers, POST swarm/x/images/upload, POST swarm/x/images/volumes"),
             (Admin, "POST swarm/x/http, POST swarm/init, POST swarm/join, POST swarm/leave, POST swarm/update, GET swarm/unlockkey, \
-                POST swarm/unlock, DELETE nodes/n, POST networks/n/connect, GET containers/c/attach/ws, GET swarm/x/debug, \
+                POST swarm/unlock, DELETE nodes/n, POST networks/n/connect, POST networks/n/disconnect, POST containers/c/start, \
+                GET containers/c/attach/ws, GET swarm/x/debug, \
                 POST swarm/x/jobs, POST swarm/x/lab/cut, POST swarm/x/lab/heal, GET swarm/x/backup, POST swarm/x/restore, \
                 POST swarm/x/rotate-data-keys, GET swarm/x/client-certs, POST swarm/x/client-certs, \
                 GET swarm/x/images, POST swarm/x/images/push, DELETE swarm/x/images/team/shop:1, \

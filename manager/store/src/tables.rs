@@ -127,6 +127,11 @@ impl Tables {
         self.networks.get(self.indexes.network_by_name(name)?)
     }
 
+    /// Finds a network by its full ID or name.
+    pub fn network_by_id_or_name(&self, text: &str) -> Option<&Arc<Network>> {
+        text.parse().ok().and_then(|id| self.networks.get(id)).or_else(|| self.network_by_name(text))
+    }
+
     /// Returns the ingress network, which services with ports in ingress mode are attached to.
     pub fn ingress(&self) -> Option<NetworkId> {
         self.indexes.ingress()

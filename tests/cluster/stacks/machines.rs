@@ -5,10 +5,11 @@ use std::path::Path;
 use anyhow::ensure;
 use futures_util::future::join_all;
 use harness::cluster::TestCluster;
-use harness::commands::run_swarm;
+use harness::commands::{TestShell, run_swarm};
 use harness::engine::{TestEngine, TestMachines};
 use harness::netns::{self, NetworkHosts};
 use harness::run;
+use harness::services::IMAGE;
 
 pub const NODES: usize = 3;
 
@@ -60,6 +61,15 @@ impl Machines {
         let output = run_swarm(&self.cluster.nodes[0], &Vec::from_iter(line.split(' ')), input).await?;
         ensure!(output.code == Some(0), "swarm {line}: {}{}", output.stdout, output.stderr);
         Ok(output.stdout)
+    }
+
+    /// Returns a shell whose `docker` and `swarm` use the daemon of a node.
+    pub fn session(&self, node: usize) -> TestShell {
+        let socket = self.cluster.nodes[node].socket();
+        let mut shell = TestShell::new(self.engines[node].docker().with_socket(&socket), &socket);
+        shell.set("image", IMAGE);
+        shell.set("host", &format!("unix://{}", socket.display()));
+        shell
     }
 
     /// Runs a script in the network of a node, and returns all of its output.

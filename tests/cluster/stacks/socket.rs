@@ -12,6 +12,7 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
             "  {role}:
     image: {IMAGE}
     command: sleep 1000
+    environment: [PASSWORD=hunter2]
     stop_signal: KILL
     labels: {{{TEST_LABEL}: '{}'}}
     pre_start: [{{command: 'test -S /docker.sock'}}]
@@ -67,7 +68,11 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
                         1,
                         "*the role of this task is viewer*--grant operator*",
                     ),
-                    row("sh $docker container inspect tools_worker.1", 1, "*needs the role operator*"),
+                    row(
+                        r"sh $docker container inspect tools_worker.1 | grep -o 'PASSWORD=[^,]*' | tr '*' x",
+                        0,
+                        "PASSWORD=xxx\"",
+                    ),
                 ],
                 _ => [
                     row("sh $docker exec tools_manager.1 echo works", 0, "works"),

@@ -7,12 +7,14 @@
 //! - `runner`: carries out the steps of one task. `logs`: serves the logs of tasks.
 //! - `journal`: writes changes to disk. `strays`: removes tasks that exist in a runtime but are not assigned.
 //!   `processes`: gives the API access to process tasks. `mesh_tasks`: describes the tasks for the traffic process.
+//!   `networks`: lists their cluster networks for the API.
 //!
 //! Not here: the next step of a task (`task::next_step`), the connection to the leader (`session`).
 
 mod journal;
 mod logs;
 mod mesh_tasks;
+mod networks;
 mod processes;
 mod runner;
 pub(crate) mod running_tasks;

@@ -168,6 +168,12 @@ enum NameSubject<'a> {
 }
 
 impl DnsClient {
+    /// Returns `true` for a container that was connected to cluster networks after its creation. Its queries reach the node
+    /// first, which asks the engine's DNS server in the container for all other names.
+    pub fn has_engine_dns(&self) -> bool {
+        self.resolvers == [model::object::container_networks::ENGINE_DNS]
+    }
+
     /// Returns `true` if the task reaches the tasks of `service` before they are ready, as with Docker Compose.
     pub fn is_starting_peer_of(&self, service: &RoutedService) -> bool {
         self.is_starting && self.is_in_stack_of(service)

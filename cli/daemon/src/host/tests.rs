@@ -66,6 +66,7 @@ impl TestNode {
             api_port: crate::api_port::ApiPortSource::Fixed(0),
             files: TaskFiles::new(self.folder.path().join("secrets")),
             clock: Arc::new(SystemClock),
+            docker_socket: None,
             task_sockets: Arc::new(
                 crate::task_sockets::TaskSockets::resume(
                     self.folder.path().join("tasks"),

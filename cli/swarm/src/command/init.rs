@@ -158,7 +158,8 @@ pub async fn run_over_ssh(mut args: Args, address: SshAddress) -> anyhow::Result
     }
     let name = ContextStore::of_this_user().use_cluster(&address, &client.get(MANAGERS_PATH).await?)?;
     print(&format!(
-        "Commands now use the context {name}. Add machines with `swarm node add ssh://USER@HOST`.\n"
+        "Commands now use the context {name}. Add machines with `swarm node add ssh://USER@HOST`.\n\
+         On the machine itself, `docker context use swarm` lets `docker` reach the cluster.\n"
     ))?;
     for variable in ["SWARM_HOST", "SWARM_ACCESS", "SWARM_CONTEXT"] {
         if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {

@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use anyhow::{Context, bail, ensure};
 use install::checks::MachineReport;
 use install::lock::InstallationLock;
-use install::{facts, firewall, layout, packages, ports};
+use install::{docker_context, facts, firewall, layout, packages, ports};
 use model::engine_api::system::LocalNodeState;
 use serde_json::Value;
 use system::paths::DaemonSocket;
@@ -20,7 +20,7 @@ use super::documents;
 use super::edit::text;
 use crate::client::{ApiClient, block_on};
 use crate::context::ssh::{START_LINE, SYSTEM_SOCKET};
-use crate::output::{print, print_line};
+use crate::output::{note, print, print_line};
 use crate::polling::StatePolling;
 
 const COPY_BUFFER_BYTES: usize = 64 << 10;
@@ -98,7 +98,16 @@ fn install(prepare: bool, no_restart: bool) -> anyhow::Result<()> {
     if let Some(user) = layout::user_without_access().filter(|_| prepare) {
         layout::give_access(&user)?;
     }
-    if no_restart { Ok(()) } else { layout::restart() }
+    if no_restart {
+        return Ok(());
+    }
+    if docker_context::create()? {
+        note(&format!(
+            "To use the cluster with `docker` on this machine, run `docker context use {}`.",
+            docker_context::NAME
+        ));
+    }
+    layout::restart()
 }
 
 async fn check(manager: Option<SocketAddr>, advertised: Option<String>) -> anyhow::Result<MachineReport> {

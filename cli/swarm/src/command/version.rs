@@ -1,6 +1,7 @@
 //! `swarm version`: displays the versions of this program and of the daemon that it connects to.
 
 use model::engine_api::API_VERSION;
+use model::engine_api::system::VersionInfo;
 use model::object::node::image_architecture;
 use serde_json::{Value, json};
 
@@ -28,7 +29,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         "Os": std::env::consts::OS,
         "Arch": image_architecture(std::env::consts::ARCH),
     });
-    let server = client.get::<Value>("/version").await;
+    let server = client.get::<Value>("/version").await.map(with_version_of_swarm);
     let shown = server.as_ref().unwrap_or(&Value::Null);
     let text = match &args.format {
         Some(format) => inspect::show(format, &json!({ "Client": this, "Server": shown }))?,
@@ -41,6 +42,14 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     // The client's version is printed even if the daemon does not respond, but the command must still fail.
     server?;
     Ok(())
+}
+
+/// The API reports the version of the Docker Engine in the member `Version`.
+fn with_version_of_swarm(mut server: Value) -> Value {
+    if let Ok(info) = serde_json::from_value::<VersionInfo>(server.clone()) {
+        server["Version"] = info.swarm_version().into();
+    }
+    server
 }
 
 fn block(version: &Value) -> String {

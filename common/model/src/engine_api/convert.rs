@@ -26,7 +26,10 @@ pub use network::{
 };
 pub use payload::{payload_data_from_api, payload_spec_from_api, payload_to_api};
 pub use secret_provider::{SecretRequestContext, secret_request, secret_value_from_api};
-pub use service::{insert_defaults, port_to_api, service_spec_from_api, service_spec_to_api, service_to_api};
+pub use service::{
+    ISOLATION_DEFAULT, complete_settings, insert_defaults, port_to_api, service_spec_from_api,
+    service_spec_to_api, service_to_api,
+};
 pub use task::{task_name, task_spec_from_api, task_spec_to_api, task_to_api};
 
 use crate::object::cluster::{Authority, ExternalAuthority, LivenessPreset};

@@ -45,6 +45,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 /// Version of the Docker Engine API that the daemon implements.
 pub const API_VERSION: &str = "1.50";
+/// The release of Docker that introduced `API_VERSION`. A node without an engine reports it as its version.
+pub const DOCKER_VERSION: &str = "28.2.0";
 /// Oldest API version that clients may request in their paths.
 pub const API_VERSION_MIN: &str = "1.24";
 /// Newest API version that clients may request in their paths. It is higher than `API_VERSION`, because the newer

@@ -27,6 +27,16 @@ pub struct VersionInfo {
     pub kernel_version: String,
 }
 
+impl VersionInfo {
+    /// Name of the component with the version of Swarm. `version` is Docker's, because tools compare it with Docker's numbers.
+    pub const SWARM_COMPONENT: &str = "Swarm";
+
+    pub fn swarm_version(&self) -> &str {
+        let own = self.components.iter().find(|component| component.name == Self::SWARM_COMPONENT);
+        own.map_or(&self.version, |component| &component.version)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PlatformName {

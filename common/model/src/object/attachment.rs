@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::{NetworkId, NodeId, ObjectMeta, TaskId, TaskState, TaskStatus};
+use crate::wire::codec::is_default;
 
 /// The connection of one container to cluster networks. The container belongs to the user who started it. The cluster
 /// only assigns addresses and names to the container, and removes the attachment when the container is removed.
@@ -17,6 +18,10 @@ pub struct Attachment {
     pub node: NodeId,
     /// Name of the container, or empty if the Docker Engine generates the name.
     pub container: String,
+    /// ID of the container, if `docker network connect` or `disconnect` has created this attachment.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub connected_container: Option<String>,
+    /// Empty after `docker network disconnect` from the last network. The container can still need the node's DNS server.
     pub networks: Vec<AttachedNetwork>,
     /// DNS servers that the container uses for names outside the cluster.
     pub nameservers: Vec<String>,
@@ -42,6 +47,7 @@ impl Attachment {
             meta: ObjectMeta::default(),
             node,
             container: String::new(),
+            connected_container: None,
             networks,
             nameservers: Vec::new(),
             is_untrusted: false,
@@ -56,6 +62,11 @@ impl Attachment {
             Some(container) if self.container.is_empty() => container.id.chars().take(12).collect(),
             Some(_) | None => self.container.clone(),
         }
+    }
+
+    /// Returns the ID of the container, or `None` while it is unknown.
+    pub fn container_id(&self) -> Option<&str> {
+        self.connected_container.as_deref().or(self.status.container.as_ref().map(|known| known.id.as_str()))
     }
 
     pub fn is_on(&self, network: NetworkId) -> bool {

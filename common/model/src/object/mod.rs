@@ -9,6 +9,7 @@ pub mod cidr;
 pub mod client;
 pub mod cluster;
 pub mod container;
+pub mod container_networks;
 pub mod data_stamp;
 pub mod doubt;
 pub mod entry;

@@ -275,6 +275,8 @@ pub enum NodeProblemKind {
     TrafficLimit,
     /// A firewall of the node blocks the connections from the node to its containers, or from them to other machines.
     ClosedOutput,
+    /// The Docker Engine is also a node of Docker's Swarm mode.
+    DockerSwarmMode,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

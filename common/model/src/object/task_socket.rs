@@ -9,6 +9,8 @@ use super::container::{ContainerSpec, Mount, MountKind};
 use super::{AccessRole, TaskId};
 
 const SOURCE_PREFIX: &str = "/run/swarm-api/";
+/// Paths of the engine's socket. A container that mounts one of them gets the node's socket for Docker's tools instead.
+pub const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
 /// The task and the role of one socket. Its text is the name of the socket's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +38,10 @@ pub fn socket_source(role: AccessRole) -> String {
 }
 
 impl Mount {
+    pub fn is_docker_socket(&self) -> bool {
+        self.kind == MountKind::Bind && DOCKER_SOCKETS.contains(&self.source.as_str())
+    }
+
     pub fn granted_role(&self) -> Option<AccessRole> {
         let role: AccessRole = self.source.strip_prefix(SOURCE_PREFIX)?.parse().ok()?;
         (self.kind == MountKind::Bind && self.source == socket_source(role)).then_some(role)

@@ -44,7 +44,7 @@ pub(super) const LABELS: &[Label] = &[
         role: AccessRole::Operator,
         level: FeatureLevel::FIRST,
         values: "cluster or engine",
-        help: "determines whether /var/run/docker.sock in a stack is the socket of the cluster or of the node's engine",
+        help: "determines whether /var/run/docker.sock in a stack is the socket of the cluster, or of the node as in Docker's Swarm mode",
         read: LabelReader::Whole(|policy, text| set(&mut policy.stack.docker_socket, text.parse().ok())),
     },
     Label {

@@ -7,6 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::codec::is_default;
 use crate::object::TaskId;
 
 /// Request from a node to a manager to attach a container to cluster networks. A user starts this container with
@@ -18,6 +19,19 @@ pub struct AttachRequest {
     pub networks: Vec<AttachNetwork>,
     /// DNS servers that the container uses for names outside the cluster.
     pub nameservers: Vec<String>,
+    /// Set for `docker network connect` and `disconnect`. The container then keeps its other networks.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub existing: Option<ExistingContainer>,
+}
+
+/// A container whose cluster networks change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExistingContainer {
+    pub id: String,
+    /// The attachment with which the container was created. The managers may not know the ID of its container yet.
+    pub first_attachment: Option<TaskId>,
+    /// Name or ID of the network that the container leaves.
+    pub leaves: Option<String>,
 }
 
 /// A network that the container is attached to.

@@ -8,10 +8,10 @@ use std::env::consts::ARCH;
 use std::fs;
 
 use hyper::header::{CACHE_CONTROL, HeaderValue, PRAGMA};
-use model::engine_api::API_VERSION_MIN;
 use model::engine_api::convert::cluster_to_api;
 use model::engine_api::swarm::Swarm;
 use model::engine_api::system::{Component, Info, PlatformName, RemoteManager, SwarmInfo, VersionInfo};
+use model::engine_api::{API_VERSION_MIN, DOCKER_VERSION};
 use model::error_chain::Report;
 use model::object::NodeId;
 use model::object::node::image_architecture;
@@ -57,7 +57,7 @@ pub(crate) async fn version(context: &ApiContext, _: ApiCall) -> ApiResult {
     let engine: VersionInfo = context.engine.get_json("/version").await.unwrap_or_default();
     let api_version = context.engine.reported_version().to_string();
     let ours = Component {
-        name: "Swarm".into(),
+        name: VersionInfo::SWARM_COMPONENT.into(),
         version: model::program::version().into(),
         details: [
             ("ApiVersion", api_version.as_str()),
@@ -74,7 +74,7 @@ pub(crate) async fn version(context: &ApiContext, _: ApiCall) -> ApiResult {
     response::json(&VersionInfo {
         platform: PlatformName { name: format!("Swarm {}", model::program::version()) },
         components,
-        version: model::program::version().into(),
+        version: if engine.version.is_empty() { DOCKER_VERSION.into() } else { engine.version },
         api_version,
         min_api_version: API_VERSION_MIN.into(),
         go_version: engine.go_version,

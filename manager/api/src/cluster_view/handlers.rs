@@ -2,23 +2,21 @@
 
 use std::time::Duration;
 
-use hyper::header::CONTENT_LENGTH;
-use hyper::{Method, Response, StatusCode};
-use model::limits::{CLUSTER_VIEW_DOCUMENT_BYTES_MAX, ENGINE_DOCUMENT_BYTES_MAX};
-use model::object::{Node, NodeId};
+use model::limits::CLUSTER_VIEW_DOCUMENT_BYTES_MAX;
+use model::object::NodeId;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
-use store::Tables;
 
 use crate::cluster::system;
 use crate::cluster_view::node_filter::NodeFilter;
 use crate::cluster_view::{merge, networks, select};
+use crate::container::descriptions;
 use crate::container::forward::{forward_to_container, forward_to_engine};
 use crate::container_id::split_exec_id;
 use crate::context::{ApiCall, ApiContext};
 use crate::events;
 use crate::host::ClusterControl;
-use crate::http::body::{HttpBody, full_body, read_response_body};
+use crate::http::body::read_response_body;
 use crate::http::error::ApiError;
 use crate::http::request::RequestTarget;
 use crate::http::response::{self, ApiResult};
@@ -155,35 +153,19 @@ async fn forward_labelled(
     found: TaskContainerRequest,
     call: ApiCall,
 ) -> ApiResult {
-    let is_inspect = call.method() == Method::GET
-        && matches!(call.target.segments.as_slice(), [collection, _, what] if collection == "containers" && what == "json");
+    let is_inspection = descriptions::is_inspection(call.method().as_str(), &call.target.segments);
     let node = found.node.clone();
     let response = forward_to_container(context, control, found, call).await?;
-    if is_inspect && response.status() == StatusCode::OK {
-        return complete_description(response, &control.local_tables(), &node).await;
+    if !is_inspection {
+        return Ok(response);
     }
-    Ok(response)
-}
-
-async fn complete_description(response: Response<HttpBody>, tables: &Tables, node: &Node) -> ApiResult {
-    let unreadable = |reason: String| {
-        ApiError::new(
-            StatusCode::BAD_GATEWAY,
-            format!("cannot read the description of the container: {reason}"),
-        )
-    };
-    let (mut head, body) = response.into_parts();
-    let body = read_response_body(body, ENGINE_DOCUMENT_BYTES_MAX)
-        .await
-        .map_err(|error| unreadable(format!("{error:#}")))?;
-    let mut container: Value =
-        serde_json::from_slice(&body).map_err(|error| unreadable(error.to_string()))?;
-    if let Some(config) = container.get_mut("Config").and_then(Value::as_object_mut) {
-        merge::add_node_labels(config, node.id, &node.hostname_or_id());
-    }
-    networks::replace_in_container(tables, node.id, &mut container);
-    head.headers.remove(CONTENT_LENGTH);
-    Ok(Response::from_parts(head, full_body(container.to_string())))
+    descriptions::edit(response, |container| {
+        if let Some(config) = container.get_mut("Config").and_then(Value::as_object_mut) {
+            merge::add_node_labels(config, node.id, &node.hostname_or_id());
+        }
+        networks::replace_in_container(&control.local_tables(), node.id, container);
+    })
+    .await
 }
 
 /// Queries all nodes for a container, and returns its node and complete ID. `me` is this node.

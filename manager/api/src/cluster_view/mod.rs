@@ -3,7 +3,7 @@
 //!
 //! - `handlers`: responds to the requests that concern all nodes (`responder::all_nodes`).
 //! - `merge`: merges the responses of nodes.
-//! - `networks`: shows the cluster networks of containers.
+//! - `networks`: finds the cluster networks of containers.
 //! - `node_filter`: filters lists by node.
 //! - `select`: finds a container in the responses of nodes.
 //!

@@ -4,6 +4,7 @@
 
 use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use model::engine_api::exec::ExecCreateRequest;
+use model::object::AccessRole;
 
 use super::forward::forward_to_container;
 use crate::access::sandbox::check_entry;
@@ -45,7 +46,11 @@ pub(crate) async fn forward(context: &ApiContext, mut call: ApiCall) -> ApiResul
     let tables = control.local_tables();
     let missing = || ApiError::no_such_container(shortened(&call.target.segments[1]));
     let found = TaskContainerRequest::find(&tables, &call.target)?.ok_or_else(missing)?;
-    check_entry(call.role(), &tables, found.task(&tables).ok_or_else(missing)?)?;
+    let task = found.task(&tables).ok_or_else(missing)?;
+    // A viewer only inspects the container, and gets no values of variables.
+    if call.role() > AccessRole::Viewer {
+        check_entry(call.role(), &tables, task)?;
+    }
     if call.target.segments[2] == "exec" {
         let request: ExecCreateRequest = call.json(context).await?;
         if request.privileged {

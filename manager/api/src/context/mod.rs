@@ -9,7 +9,7 @@ mod view;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, USER_AGENT};
 use hyper::{Method, Request};
 use model::limits::API_LARGE_BODIES_MAX;
 use model::object::AccessRole;
@@ -154,6 +154,11 @@ impl ApiCall {
 
     pub fn role(&self) -> AccessRole {
         self.caller.role().unwrap_or(AccessRole::Viewer)
+    }
+
+    /// Returns `true` for requests of the command `swarm`. Requests of other clients keep Docker's meaning.
+    pub fn is_from_swarm(&self) -> bool {
+        self.headers().get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"swarm/"))
     }
 
     /// Removes the body from the request and returns it.

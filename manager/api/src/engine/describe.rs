@@ -16,6 +16,7 @@ pub struct EngineInfo {
     pub description: EngineDescription,
     /// Folder with the images, containers and volumes of the engine.
     pub data_folder: PathBuf,
+    pub is_in_swarm_mode: bool,
 }
 
 /// The members of the engine's `/info` response that this node uses.
@@ -27,6 +28,13 @@ struct EngineInfoResponse {
     docker_root_dir: PathBuf,
     labels: Option<Vec<String>>,
     plugins: Plugins,
+    swarm: SwarmMode,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct SwarmMode {
+    local_node_state: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -70,7 +78,8 @@ fn describe(info: EngineInfoResponse) -> EngineInfo {
         .map(|(key, value)| (key.to_string(), value.to_string()))
         .collect();
     let description = EngineDescription { version: info.server_version, labels, plugins };
-    EngineInfo { description, data_folder: info.docker_root_dir }
+    let is_in_swarm_mode = !matches!(info.swarm.local_node_state.as_str(), "" | "inactive");
+    EngineInfo { description, data_folder: info.docker_root_dir, is_in_swarm_mode }
 }
 
 #[cfg(test)]
@@ -81,7 +90,7 @@ mod tests {
     fn engine_info_is_converted_to_a_description() {
         let text = r#"{"ServerVersion":"20.10.24","DockerRootDir":"/var/lib/docker","Labels":["zone=a","ssd"],
             "Plugins":{"Volume":["local"],"Network":["host","bridge"],"Authorization":null,"Log":null}}"#;
-        let EngineInfo { description, data_folder } = describe(serde_json::from_str(text).unwrap());
+        let EngineInfo { description, data_folder, .. } = describe(serde_json::from_str(text).unwrap());
         assert_eq!(data_folder, Path::new("/var/lib/docker"));
         assert_eq!(description.version, "20.10.24");
         assert_eq!(description.labels.get("zone").map(String::as_str), Some("a"));

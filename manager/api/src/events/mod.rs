@@ -63,13 +63,14 @@ struct EventFilter {
 }
 
 /// Handles `GET /events`: streams the events of the cluster to a client. Events of the Docker Engine are included for
-/// admins only, because only they may use the engine. Without an active manager, the node streams the events of its
+/// admins, and for tasks that can list all containers. Without an active manager, the node streams the events of its
 /// engine only.
 pub(crate) async fn stream(context: &ApiContext, call: ApiCall) -> ApiResult {
     if context.host.manager().is_none() {
         return forward_to_engine(context, call).await;
     }
-    let includes_engine = call.role() == AccessRole::Admin;
+    let includes_engine =
+        call.role() == AccessRole::Admin || call.caller.is_task() && context.limit.is_none();
     respond(context, call, includes_engine).await
 }
 
@@ -103,9 +104,16 @@ async fn respond(context: &ApiContext, call: ApiCall, includes_engine: bool) -> 
     let (sender, response) = response::streaming("application/json");
     let lines = sender.clone();
     let merged = sender.clone();
+    let hides_commands = call.role() < AccessRole::Admin;
     context.tasks.spawn_until_stopped(async move {
         let ours = send_cluster_events(&*control, &wanted, from, &lines);
-        let theirs = forward_engine_events(engine, merged);
+        let theirs = async {
+            if hides_commands {
+                forward_without_commands(engine, merged).await
+            } else {
+                forward_engine_events(engine, merged).await
+            }
+        };
         let both = async {
             if wanted.until.is_some() {
                 tokio::join!(ours, theirs);
@@ -249,6 +257,24 @@ async fn engine_events(
             Ok(silent)
         }
     }
+}
+
+/// Like `forward_engine_events`, but omits the events of `docker exec` and of health checks. Their commands can contain secrets.
+async fn forward_without_commands(engine: EngineEvents, lines: mpsc::Sender<BodyChunk>) {
+    let (sender, mut chunks) = mpsc::channel::<BodyChunk>(1);
+    let filter = async {
+        while let Some(Ok(chunk)) = chunks.recv().await {
+            for line in chunk.split_inclusive(|byte| *byte == b'\n').filter(|line| !is_command(line)) {
+                let _ = lines.send(Ok(chunk.slice_ref(line))).await; // the caller notices a closed stream
+            }
+        }
+    };
+    tokio::join!(forward_engine_events(engine, sender), filter);
+}
+
+fn is_command(line: &[u8]) -> bool {
+    let event: serde_json::Value = serde_json::from_slice(line).unwrap_or_default();
+    event["Action"].as_str().is_none_or(|action| action.starts_with("exec_"))
 }
 
 /// Forwards the events of the engine, or of all engines, to the client.

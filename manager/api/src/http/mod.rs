@@ -6,6 +6,7 @@ pub mod error;
 pub(crate) mod filter;
 pub mod json;
 mod known_errors;
+pub(crate) mod members;
 pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod stall;

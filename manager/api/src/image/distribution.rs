@@ -50,7 +50,8 @@ const REGISTRY_AUTH: HeaderName = HeaderName::from_static("x-registry-auth");
 const CONFIGURATION: &str = "application/vnd.docker.container.image.v1+json";
 
 /// Handles `GET /distribution/{image}/json`, which returns the digest of an image. If no registry has the image,
-/// returns its ID in this manager's Docker Engine instead.
+/// returns its ID in this manager's Docker Engine instead. Only `swarm` gets this ID. Docker's clients would take it for a
+/// digest and change the name of the image, so they get Docker's error. The manager then pins the image (`find_content`).
 pub(crate) async fn distribution(context: &ApiContext, call: ApiCall) -> ApiResult {
     let is_admin = call.role() == AccessRole::Admin;
     let [_, image @ .., _] = call.target.segments.as_slice() else {
@@ -58,7 +59,11 @@ pub(crate) async fn distribution(context: &ApiContext, call: ApiCall) -> ApiResu
     };
     let image = image.join("/");
     check_image(context, &image)?;
-    let response = describe_image(context, call, image).await?;
+    let response = if call.is_from_swarm() {
+        describe_image(context, call, image).await?
+    } else {
+        forward_to_engine(context, call).await?
+    };
     // A registry can redirect the engine to any address of this node, and the engine's error contains the response.
     if is_admin || response.status().is_success() {
         Ok(response)

@@ -5,11 +5,13 @@
 //! Docker network of the node, and uses the node as its DNS server. Labels identify the container, so that the node can
 //! assign its connections and DNS queries to the right cluster networks.
 
+use model::object::container_networks::NAMESERVERS_LABEL;
 use model::wire::attach::{AttachNetwork, AttachRequest};
 use serde_json::{Map, Value, json};
 
 use crate::host::ContainerAttachment;
 use crate::http::error::ApiError;
+use crate::http::members::member_at;
 
 /// Returns the names of the networks that the request contains, without duplicates. Skips names that never refer to a
 /// network of the cluster, such as `bridge`.
@@ -27,14 +29,6 @@ pub fn networks(body: &Value) -> Vec<String> {
     named
 }
 
-/// Returns the value at a path in a JSON document. Ignores the case of member names, as the engine does.
-fn member_at<'a>(body: &'a Value, path: &[&str]) -> Option<&'a Value> {
-    path.iter().try_fold(body, |value, name| {
-        let mut members = value.as_object()?.iter();
-        members.find(|(spelled, _)| spelled.eq_ignore_ascii_case(name)).map(|(_, value)| value)
-    })
-}
-
 /// Returns `true` if the name refers to a default network of every Docker Engine, or to the network of another
 /// container.
 fn is_default_network(name: &str) -> bool {
@@ -45,24 +39,33 @@ fn is_default_network(name: &str) -> bool {
 /// if the engine generates it.
 pub fn attach(body: &Value, name: &str, networks: &[String]) -> Result<AttachRequest, ApiError> {
     let name = name.trim_start_matches('/');
-    let mut wanted = Vec::new();
     let endpoints = member_at(body, &["NetworkingConfig", "EndpointsConfig"]);
-    for network in networks {
-        let endpoint = endpoints.and_then(|endpoints| endpoints.get(network));
-        let within = |path: &[&str]| string_list(endpoint.and_then(|endpoint| member_at(endpoint, path)));
-        if ["IPv4Address", "IPv6Address"].iter().any(|address| !within(&["IPAMConfig", address]).is_empty()) {
-            return Err(ApiError::invalid(format!(
-                "cannot use a fixed address on cluster network {network}: remove --ip and --ip6"
-            )));
-        }
-        let mut aliases = string_list(Some(&json!(name)));
-        aliases.extend(within(&["Aliases"]).into_iter().filter(|alias| alias != name));
-        let hostname = string_list(member_at(body, &["Hostname"])).pop();
-        aliases.extend(hostname.filter(|hostname| !aliases.contains(hostname)));
-        wanted.push(AttachNetwork { network: network.clone(), aliases });
-    }
+    let wanted = networks.iter().map(|network| {
+        attached_network(network, endpoints.and_then(|endpoints| endpoints.get(network)), name, body)
+    });
+    let networks = wanted.collect::<Result<_, _>>()?;
     let nameservers = string_list(member_at(body, &["HostConfig", "Dns"]));
-    Ok(AttachRequest { container: name.into(), networks: wanted, nameservers })
+    Ok(AttachRequest { container: name.into(), networks, nameservers, existing: None })
+}
+
+/// Converts Docker's settings of an endpoint. `name` is the name of the container, and `config` contains its hostname.
+pub fn attached_network(
+    network: &str,
+    endpoint: Option<&Value>,
+    name: &str,
+    config: &Value,
+) -> Result<AttachNetwork, ApiError> {
+    let within = |path: &[&str]| string_list(endpoint.and_then(|endpoint| member_at(endpoint, path)));
+    if ["IPv4Address", "IPv6Address"].iter().any(|address| !within(&["IPAMConfig", address]).is_empty()) {
+        return Err(ApiError::invalid(format!(
+            "cannot use a fixed address on cluster network {network}: remove --ip and --ip6"
+        )));
+    }
+    let mut aliases = string_list(Some(&json!(name)));
+    aliases.extend(within(&["Aliases"]).into_iter().filter(|alias| alias != name));
+    let hostname = string_list(member_at(config, &["Hostname"])).pop();
+    aliases.extend(hostname.filter(|hostname| !aliases.contains(hostname)));
+    Ok(AttachNetwork { network: network.into(), aliases })
 }
 
 /// Returns the strings in a JSON value, which is either a string or a list of strings. Skips empty strings.
@@ -76,17 +79,29 @@ fn string_list(value: Option<&Value>) -> Vec<String> {
         .collect()
 }
 
-/// Converts the client's request to the request that the engine receives: replaces the networks and the DNS server, and
-/// adds the labels of the attachment.
-pub fn for_engine(mut body: Value, attached: &ContainerAttachment) -> Value {
+/// Converts the client's request to the request that the engine receives: replaces the cluster networks and the DNS
+/// server, and adds the labels of the attachment.
+pub fn for_engine(mut body: Value, cluster_networks: &[String], attached: &ContainerAttachment) -> Value {
+    let mode = member_at(&body, &["HostConfig", "NetworkMode"]).and_then(Value::as_str).unwrap_or_default();
+    let has_local_mode = !["", "default"].contains(&mode) && cluster_networks.iter().all(|name| name != mode);
+    let nameservers = member_at(&body, &["HostConfig", "Dns"]).unwrap_or(&Value::Null).to_string();
     let Some(members) = body.as_object_mut() else { return body };
-    remove(members, "NetworkingConfig");
+    let endpoints = object(object(members, "NetworkingConfig"), "EndpointsConfig");
+    endpoints.retain(|name, _| !cluster_networks.contains(name));
+    if has_local_mode || !endpoints.is_empty() {
+        endpoints.insert(attached.network.clone(), json!({}));
+    } else {
+        remove(members, "NetworkingConfig");
+    }
     let host = object(members, "HostConfig");
-    remove(host, "NetworkMode");
-    host.insert("NetworkMode".into(), json!(attached.network));
+    if !has_local_mode {
+        remove(host, "NetworkMode");
+        host.insert("NetworkMode".into(), json!(attached.network));
+    }
     if let Some(resolver) = attached.resolver {
         remove(host, "Dns");
         host.insert("Dns".into(), json!([resolver]));
+        object(members, "Labels").insert(NAMESERVERS_LABEL.into(), nameservers.into());
     }
     object(members, "Labels")
         .extend(attached.labels.iter().map(|(label, value)| (label.clone(), json!(value))));
@@ -147,6 +162,7 @@ mod tests {
             container: "web".into(),
             networks: vec![front],
             nameservers: vec!["1.1.1.1".into()],
+            existing: None,
         };
         assert_eq!(asked, expected);
         let mut attached = ContainerAttachment {
@@ -157,13 +173,13 @@ mod tests {
         };
         let expected = json!({
             "Image": "busybox",
-            "Labels": {"own": "1", "task": "t"},
+            "Labels": {"own": "1", "task": "t", NAMESERVERS_LABEL: r#"["1.1.1.1"]"#},
             "HostConfig": {"NetworkMode": "swarm-n", "Dns": ["172.18.0.1"], "AutoRemove": true},
         });
-        assert_eq!(for_engine(body.clone(), &attached), expected);
+        assert_eq!(for_engine(body.clone(), &["front".into()], &attached), expected);
         attached.resolver = None;
-        assert_eq!(for_engine(body, &attached)["HostConfig"]["Dns"], json!(["1.1.1.1"]));
-        let bare = for_engine(json!({"Labels": null}), &attached);
+        assert_eq!(for_engine(body, &["front".into()], &attached)["HostConfig"]["Dns"], json!(["1.1.1.1"]));
+        let bare = for_engine(json!({"Labels": null}), &[], &attached);
         assert_eq!(bare, json!({"Labels": {"task": "t"}, "HostConfig": {"NetworkMode": "swarm-n"}}));
     }
 
@@ -185,10 +201,32 @@ mod tests {
             labels: [("task".to_owned(), "t".to_owned())].into(),
         };
         let expected = json!({
-            "labels": {"Own": "1", "task": "t"},
+            "labels": {"Own": "1", "task": "t", NAMESERVERS_LABEL: r#"["1.1.1.1"]"#},
             "hostconfig": {"NetworkMode": "swarm-n", "Dns": ["172.18.0.1"], "autoRemove": true},
         });
-        assert_eq!(for_engine(body, &attached), expected);
+        assert_eq!(for_engine(body, &["front".into()], &attached), expected);
+    }
+
+    #[test]
+    fn networks_of_the_engine_stay_in_the_request() {
+        let attached = ContainerAttachment {
+            task: TaskId(1),
+            network: "node".into(),
+            resolver: None,
+            labels: [].into(),
+        };
+        for (mode, expected) in [("local", "local"), ("front", "node")] {
+            let body = json!({
+                "HostConfig": {"NetworkMode": mode},
+                "NetworkingConfig": {"EndpointsConfig": {"front": {}, "local": {"Aliases": ["db"]}}},
+            });
+            let sent = for_engine(body, &["front".into()], &attached);
+            assert_eq!(sent["HostConfig"]["NetworkMode"], expected);
+            assert_eq!(
+                sent["NetworkingConfig"]["EndpointsConfig"],
+                json!({"node": {}, "local": {"Aliases": ["db"]}})
+            );
+        }
     }
 
     #[test]

@@ -113,8 +113,8 @@ pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
         };
         Ok(view.add_consistency_headers(response::json(&shown)?))
     };
-    if let Some(network) = find_exact(&view.tables, name) {
-        return shown(&network);
+    if let Some(network) = view.tables.network_by_id_or_name(name) {
+        return shown(network);
     }
     if scope == "swarm" || call.role() == AccessRole::Operator {
         return if NODE_NETWORKS.contains(&name) {
@@ -181,7 +181,7 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let control = context.control()?;
     let tables = control.read().await?;
-    let ours = match find_exact(&tables, name) {
+    let ours = match tables.network_by_id_or_name(name) {
         Some(network) => Some(network.id),
         // A network of the engine with this name takes precedence over a cluster network whose ID starts with the name.
         None if context.engine.is_configured() && check_engine_access(&call).is_ok() => {
@@ -208,25 +208,6 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     })
     .await?;
     Ok(response::empty_ok())
-}
-
-/// Connects a container to a network of the engine. Networks of the cluster are rejected: the engine does not know
-/// them, so it cannot connect an existing container to them.
-pub(crate) async fn connect(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let network = context.host.manager().and_then(|control| find_exact(&control.local_tables(), &call.name));
-    match network {
-        Some(network) => Err(ApiError::not_implemented(format!(
-            "cannot connect an existing container to cluster network {0}: create it with docker run --network {0}",
-            network.spec.name
-        ))),
-        None => forward(context, call).await,
-    }
-}
-
-/// Finds a network of the cluster by its complete ID or its name.
-pub(crate) fn find_exact(tables: &Tables, name: &str) -> Option<Arc<Network>> {
-    let by_id = || tables.networks.get(name.parse().ok()?);
-    by_id().or_else(|| tables.network_by_name(name)).cloned()
 }
 
 /// Describes a default network of every node, such as `host`, as a network of the cluster. Docker does the same, so
@@ -342,7 +323,7 @@ fn host_info(tables: &Tables, node: NodeId) -> BTreeMap<String, String> {
     tables.nodes.get(node).map(|node| ("Host IP".into(), node.status.addr.clone())).into_iter().collect()
 }
 
-fn matches(filters: &Filters, network: &Network) -> bool {
+pub(super) fn matches(filters: &Filters, network: &Network) -> bool {
     filters.prefix("id", &network.id)
         && filters.any("name", |part| network.spec.name.contains(part))
         && filters.any("driver", |driver| driver == NETWORK_DRIVER)

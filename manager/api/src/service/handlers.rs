@@ -9,7 +9,9 @@ use control::placement::FreeResources;
 use control::problems::{PortWarnings, closed_ports};
 use control::services::OrderReason;
 use hyper::StatusCode;
-use model::engine_api::convert::{insert_defaults, service_spec_from_api, service_to_api, virtual_ip_to_api};
+use model::engine_api::convert::{
+    complete_settings, insert_defaults, service_spec_from_api, service_to_api, virtual_ip_to_api,
+};
 use model::engine_api::service::{
     Service as ApiService, ServiceCreated, ServiceSpec as ApiServiceSpec, ServiceUpdated,
 };
@@ -32,6 +34,7 @@ use crate::http::response::{self, ApiResult};
 use crate::image::find_content;
 use crate::lookup;
 use crate::service::count::docker_status;
+use crate::service::read_back;
 use crate::service::rules::{self, NODE_NETWORKS, RequestedSpec, history, rollout};
 
 /// Maximum number of random names that are tried for a service that was created without a name.
@@ -54,11 +57,12 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
         view.tables.services.iter().filter(|service| matches(&filters, service)).cloned().collect();
     let tables = view.tables.clone();
     let role = call.role();
+    let is_from_swarm = call.is_from_swarm();
     let port_warnings = PortWarnings::of(&tables);
     Ok(view.add_consistency_headers(response::json_list(services, move |service: &Service| {
         let service_status = with_status.then(|| docker_status(&tables, service));
         let warnings = port_warnings.about(service);
-        ApiService { service_status, warnings, ..shown(&tables, service, role) }
+        ApiService { service_status, warnings, ..shown(&tables, service, role, is_from_swarm) }
     })))
 }
 
@@ -67,7 +71,7 @@ pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     let with_defaults = call.query().flag("insertDefaults");
     let view = ClusterView::of(context, call.query()).await?;
     let found = lookup::service(&view.tables, name)?;
-    let mut service = shown(&view.tables, &found, call.role());
+    let mut service = shown(&view.tables, &found, call.role(), call.is_from_swarm());
     service.warnings = PortWarnings::of(&view.tables).about(&found);
     service.warnings.extend(closed_ports(&view.tables, &found));
     if with_defaults {
@@ -81,7 +85,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let spec: ApiServiceSpec = call.json(context).await?;
     let mut spec = service_spec_from_api(spec)?;
     let auth = registry_auth(&call)?;
-    let is_from_swarm = is_from_swarm(&call);
+    let is_from_swarm = call.is_from_swarm();
     // Extension to Docker's API, for `swarm run --like`: the name of another service, whose registry credentials the
     // new service also gets. The client cannot send them itself, because managers never send credentials to clients.
     let auth_from = call.query().get("registryAuthFrom").to_owned();
@@ -130,7 +134,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
 pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let read_at = parse_object_version("service", call.query().get("version"))?;
     let auth = registry_auth(&call)?;
-    let is_from_swarm = is_from_swarm(&call);
+    let is_from_swarm = call.is_from_swarm();
     let auth_from = RegistryAuthSource::parse(call.query().get("registryAuthFrom"))?;
     let back = call.query().get("rollback").to_owned();
     let spec: ApiServiceSpec = call.json(context).await?;
@@ -141,8 +145,15 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let mut spec = service_spec_from_api(spec)?;
     let current =
         context.control().ok().and_then(|control| lookup::service(&control.local_tables(), name).ok());
-    if current.is_some_and(|current| selects_image(&current.spec().task, &spec.task)) {
-        spec.task.image_content = find_content(context, &spec.task).await;
+    let mut about_image = None;
+    match current.as_ref().map(|current| &current.spec().task) {
+        Some(task) if selects_image(task, &spec.task) => {
+            spec.task.image_content = find_content(context, &spec.task).await
+        }
+        Some(task) if !is_from_swarm && back.is_empty() => {
+            about_image = outdated_image_warning(context, task).await
+        }
+        Some(_) | None => {}
     }
     let wanted = requested_spec(&back, spec)?;
     let control = context.control()?;
@@ -163,6 +174,10 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         if let RequestedSpec::New(spec) = &mut wanted {
             if omits_replicas {
                 set_scaled_replicas(Arc::make_mut(spec), replicas(service.spec()));
+            }
+            if !is_from_swarm {
+                let order = OrderReason::without_setting(tables, &service).order();
+                read_back::keep_omitted(Arc::make_mut(spec), service.spec(), order);
             }
             let task = &mut Arc::make_mut(spec).task;
             keep_image_content(task, &service.spec().task);
@@ -197,7 +212,7 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         }
         (Err(error), _) => return Err(error),
     };
-    warnings.extend(about_data);
+    warnings.extend(about_data.into_iter().chain(about_image));
     warnings.extend(forecast(context, name.clone()).await);
     response::json(&ServiceUpdated { warnings, notes })
 }
@@ -278,13 +293,18 @@ pub(crate) async fn history(context: &ApiContext, call: ApiCall) -> ApiResult {
 }
 
 /// Converts a service to its API format, including its virtual IPs. Hides values that `role` must not see.
-fn shown(tables: &Tables, service: &Service, role: AccessRole) -> ApiService {
+fn shown(tables: &Tables, service: &Service, role: AccessRole, is_from_swarm: bool) -> ApiService {
     let virtual_ips = service.virtual_ips.iter().map(|(network, address)| {
         let object = tables.networks.get(*network).map(|network| &**network);
         virtual_ip_to_api(*network, *address, object)
     });
     let mut shown = service_to_api(service);
     shown.endpoint.virtual_ips = virtual_ips.collect();
+    if !is_from_swarm {
+        for spec in [&mut shown.spec].into_iter().chain(&mut shown.previous_spec) {
+            complete_settings(spec, || OrderReason::without_setting(tables, service).order());
+        }
+    }
     redact::service(role, &mut shown);
     shown
 }
@@ -304,6 +324,15 @@ fn matches(filters: &Filters, service: &Service) -> bool {
 /// spec, or replaces all tasks.
 fn selects_image(current: &TaskSpec, next: &TaskSpec) -> bool {
     next.container.image != current.container.image || next.force_update != current.force_update
+}
+
+/// Warns if the image was built again under the same name. Updates by Docker's clients keep the version that is pinned.
+async fn outdated_image_warning(context: &ApiContext, task: &TaskSpec) -> Option<String> {
+    let image = &task.container.image;
+    let pinned = task.image_content.filter(|_| !image.contains('@'))?;
+    (find_content(context, task).await?.config != pinned.config).then(|| {
+        format!("this manager has another version of the image {image}. To run it, use `docker service update --force`")
+    })
 }
 
 /// Copies the content of the image from the current spec, unless the request selects another image or version.
@@ -407,9 +436,4 @@ async fn explain_unknown_network(context: &ApiContext, error: ApiError, task: &T
         ),
         _ => error,
     }
-}
-
-/// Returns `true` for requests of the command `swarm`. Requests of other clients keep Docker's meaning.
-fn is_from_swarm(call: &ApiCall) -> bool {
-    call.headers().get(hyper::header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"swarm/"))
 }

@@ -4,6 +4,7 @@ pub(crate) mod count;
 pub(crate) mod explain;
 pub(crate) mod handlers;
 pub(crate) mod jobs;
+mod read_back;
 pub mod rules;
 mod slots;
 pub(crate) mod tasks;

@@ -94,6 +94,12 @@ impl TestApi {
         self.send("GET", target, "").await
     }
 
+    pub async fn get_as_swarm(&self, target: &str) -> TestResponse {
+        let request =
+            Request::get(target).header("host", "x").header("user-agent", "swarm/1").body(Full::default());
+        self.exchange(request.expect("valid request")).await
+    }
+
     pub async fn post(&self, target: &str, body: &str) -> TestResponse {
         self.send("POST", target, body).await
     }

@@ -58,11 +58,16 @@ async fn image_without_a_registry_is_pinned_by_its_id() {
         ("get /v1.41/images/shop%3a1/json?manifests=1", 200, image(&["shop:1"])),
         ("get /v1.41/distribution/shop:1/json", 500, json!({"message": "pull access denied"})),
     ];
-    let (found, ()) = tokio::join!(api.get("/v1.41/distribution/shop:1/json"), answer(&engine, &exchanges));
+    let (found, ()) =
+        tokio::join!(api.get_as_swarm("/v1.41/distribution/shop:1/json"), answer(&engine, &exchanges));
     assert_eq!(found.status, 200, "{}", found.text);
     let found = found.json();
     assert_eq!(found["Descriptor"]["digest"], id());
     assert_eq!(found["Platforms"], json!([{"architecture": "amd64", "os": "linux"}]));
+    // Docker's clients would add the ID to the name of the image, and read back another name than they have sent.
+    let (found, ()) =
+        tokio::join!(api.get("/v1.41/distribution/shop:1/json"), answer(&engine, &exchanges[1..]));
+    assert_eq!(found.status, 500);
 }
 
 #[tokio::test]
@@ -72,7 +77,7 @@ async fn digest_of_the_registry_has_precedence() {
         ("get /v1.41/images/r%3a5000/shop%3a1/json?manifests=1", 200, image(&["r:5000/shop:1"])),
         ("get /v1.41/distribution/r:5000/shop:1/json", 200, json!({"Descriptor": {"digest": "sha256:cd"}})),
     ];
-    let asking = api.get("/v1.41/distribution/r:5000/shop:1/json");
+    let asking = api.get_as_swarm("/v1.41/distribution/r:5000/shop:1/json");
     let (found, ()) = tokio::join!(asking, answer(&engine, &exchanges));
     assert_eq!(found.json()["Descriptor"]["digest"], "sha256:cd");
 }
@@ -84,7 +89,8 @@ async fn error_of_the_registry_is_returned_for_unknown_images() {
         ("get /v1.41/images/nginx/json?manifests=1", 404, json!({"message": "No such image: nginx"})),
         ("get /v1.41/distribution/nginx/json", 500, json!({"message": "no route to the registry"})),
     ];
-    let (found, ()) = tokio::join!(api.get("/v1.41/distribution/nginx/json"), answer(&engine, &exchanges));
+    let (found, ()) =
+        tokio::join!(api.get_as_swarm("/v1.41/distribution/nginx/json"), answer(&engine, &exchanges));
     assert_eq!(found.error(), (500, "no route to the registry".into()));
 }
 
@@ -100,21 +106,22 @@ async fn new_services_use_the_id_of_a_local_image() {
     let content = ImageContent { config: [0xab; 32], manifest: None, unpacked_bytes: 1000 };
     assert_eq!((task().container.image.as_str(), task().image_content), ("shop:1", Some(content)));
 
-    // The same image requires no request to the engine, which would not be answered here.
+    // An update with the same name keeps the version, and warns if the manager has another one.
     let update = |force| {
         let mut body = spec("web", "shop:1");
         body["TaskTemplate"]["ForceUpdate"] = json!(force);
         let version = cluster.service("web").meta.version.0;
         (format!("/services/web/update?version={version}"), body.to_string())
     };
-    let (path, body) = update(0);
-    let updated = api.post(&path, &body).await;
-    assert_eq!((updated.status, task().image_content), (200, Some(content)), "{}", updated.text);
-
-    // A forced update uses the newest version.
     let mut newer = image(&["shop:1"]);
     newer["Id"] = json!(format!("sha256:{}", "cd".repeat(32)));
     let exchanges = [("get /v1.41/images/shop%3a1/json?manifests=1", 200, newer)];
+    let (path, body) = update(0);
+    let (updated, ()) = tokio::join!(api.post(&path, &body), answer(&engine, &exchanges));
+    assert_eq!((updated.status, task().image_content), (200, Some(content)), "{}", updated.text);
+    assert!(updated.text.contains("another version of the image shop:1"), "{}", updated.text);
+
+    // A forced update uses the newest version.
     let (path, body) = update(1);
     let (updated, ()) = tokio::join!(api.post(&path, &body), answer(&engine, &exchanges));
     assert_eq!(updated.status, 200, "{}", updated.text);

@@ -26,7 +26,8 @@ const WITHOUT_PROPOSAL: &[&str] = &[
     // the daemon of this node
     "swarm/init", "swarm/join", "swarm/leave", "swarm/unlock", "swarm/x/restore", "swarm/x/lab/cut", "swarm/x/lab/heal",
     // engines
-    "networks/*/connect", "containers/create", "commit", "swarm/x/images/push", "swarm/x/images/built", "swarm/x/images/**",
+    "networks/*/connect", "networks/*/disconnect", "containers/create", "containers/*/start",
+    "commit", "swarm/x/images/push", "swarm/x/images/built", "swarm/x/images/**",
     "swarm/x/images/known-layers", "swarm/x/images/upload", "swarm/x/images/volumes",
     // connections, files of managers, and queries
     "swarm/x/services/*/connect", "swarm/x/tasks/*/connect", "swarm/x/blobs", "swarm/x/blobs/missing",

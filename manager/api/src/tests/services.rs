@@ -29,7 +29,8 @@ async fn service_is_shown_in_docker_format() {
     let sent = json!({
         "Name": "web", "Labels": {},
         "TaskTemplate": {
-            "ContainerSpec": {"Image": "nginx:1", "TTY": false, "ReadOnly": false, "Init": false, "DNSConfig": {}},
+            "ContainerSpec": {"Image": "nginx:1", "TTY": false, "ReadOnly": false, "Init": false, "DNSConfig": {}, "Isolation": "default"},
+            "Resources": {"Limits": {}, "Reservations": {}},
             "Placement": {"Platforms": [{"Architecture": "amd64", "OS": "linux"}]}, "ForceUpdate": 0, "Runtime": "container",
         },
         "Mode": {"Replicated": {"Replicas": 2}},

@@ -140,6 +140,32 @@ fn paths_of_viewers() -> Vec<String> {
 }
 
 #[tokio::test]
+async fn viewers_never_see_the_options_of_drivers() {
+    let door = TcpApiTest::start().await;
+    let set_options = |spec: &mut Value, password: &str| {
+        let driver = json!({"Name": "local", "Options": {"o": password}});
+        let options = json!({"DriverConfig": driver});
+        let mount = json!({"Type": "volume", "Source": "data", "Target": "/data", "VolumeOptions": options});
+        spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([mount]);
+        spec["TaskTemplate"]["LogDriver"] = driver;
+    };
+    let mut web = spec("web", "nginx");
+    web["Labels"] = json!({"com.docker.stack.namespace": "shop"});
+    set_options(&mut web, "hunter2");
+    create_service(&door.socket, &web).await;
+    door.cluster.task("web", 1, TaskSlot::Number(1), Some(2), TaskState::Running);
+    let changed = update_service(&door.socket, "web", "", |spec| set_options(spec, "swordfish"));
+    assert_eq!(changed.await.status, 200);
+
+    let (viewer, admin) = (door.client("viewer").await, door.client("admin").await);
+    for path in ["/services", "/services/web", "/tasks", "/swarm/x/services/web/history"] {
+        assert!(admin.get(path).await.contains("hunter2"), "{path}");
+        let shown = viewer.get(path).await;
+        assert!(!shown.contains("hunter2") && !shown.contains("swordfish"), "{path}: {shown}");
+    }
+}
+
+#[tokio::test]
 async fn viewers_never_see_values_of_environment_variables_or_output_of_health_checks() {
     let door = TcpApiTest::start().await;
     let mut web = spec("web", "nginx");
@@ -225,10 +251,7 @@ async fn operators_do_not_see_the_responses_that_the_engine_has_received() {
     let door = TcpApiTest::with_engine(engine.settings()).await;
     let operator = door.client("operator").await;
     let respond = async {
-        for status in [404, 500] {
-            let response = format!("HTTP/1.1 {status} X\r\nContent-Length: 7\r\n\r\nprivate");
-            engine.next_forwarded().await.respond(&response).await;
-        }
+        engine.next_forwarded().await.respond("HTTP/1.1 500 X\r\nContent-Length: 7\r\n\r\nprivate").await;
     };
     let ((status, body), ()) = tokio::join!(operator.send("GET", "/distribution/nginx/json", ""), respond);
     assert!(status == 500 && !body.contains("private"), "{status} {body}");

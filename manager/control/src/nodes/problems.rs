@@ -236,6 +236,7 @@ fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Prob
             }
             NodeProblemKind::MeshFallback => ("tcp-blocked", ProblemSeverity::Warning),
             NodeProblemKind::Engine => ("engine-down", ProblemSeverity::Error),
+            NodeProblemKind::DockerSwarmMode => ("docker-swarm-mode", ProblemSeverity::Warning),
             NodeProblemKind::NetworkPrograms => ("package-missing", ProblemSeverity::Warning),
             NodeProblemKind::ClosedPort(..) => ("port-closed", ProblemSeverity::Warning),
             NodeProblemKind::ApiPort => ("api-port-unavailable", ProblemSeverity::Warning),

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use model::object::{Node, NodeId, Service, ServiceMode, ServiceSpec};
+use model::object::{AccessRole, Node, NodeId, Service, ServiceMode, ServiceSpec};
+use model::policy::stack::DOCKER_SOCKET_LABEL;
 use store::Tables;
 
 use super::explain::describe_rejection;
@@ -15,6 +16,25 @@ use super::shortage::FreeResources;
 pub fn could_run(node: &Node, spec: &ServiceSpec) -> bool {
     let needs = Needs::of(spec);
     node.description.is_none() || unfit(&needs, node).is_none() && NodeEntry::of(node).has_room(&needs)
+}
+
+/// Describes the nodes that a global service skips only because their users are no admins. The user has not excluded them.
+pub fn skipped_nodes(tables: &Tables, service: &Service) -> Option<String> {
+    let spec = service.spec();
+    let is_global = matches!(spec.mode, ServiceMode::Global | ServiceMode::GlobalJob);
+    if !is_global || spec.task.container.granted_role() != Some(AccessRole::Admin) {
+        return None;
+    }
+    let needs = Needs { admin_access: false, ..Needs::of(spec) };
+    let is_skipped = |node: &Node| !node.has_admin_access() && unfit(&needs, node).is_none();
+    let skipped = tables.nodes.iter().filter(|node| is_skipped(node)).count();
+    (skipped > 0).then(|| {
+        format!(
+            "it skips {skipped} of {} nodes, because tasks with the role admin need a manager, or a node with the label \
+             swarm.access=admin. An agent for each node needs {DOCKER_SOCKET_LABEL}=engine in `deploy.labels` instead",
+            tables.nodes.len()
+        )
+    })
 }
 
 /// Nodes that fail the same filter, with the details about the one that has the most free memory.
@@ -32,7 +52,9 @@ impl FreeResources {
             // Room for one task is enough in these modes. A job also completes if its tasks run one after the other.
             ServiceMode::Global | ServiceMode::GlobalJob | ServiceMode::ReplicatedJob { .. } => 1,
         };
-        let warning = self.forecast_tasks(tables, service, wanted, false)?;
+        let Some(warning) = self.forecast_tasks(tables, service, wanted, false) else {
+            return skipped_nodes(tables, service);
+        };
         Some(match service.spec().policy().placement.priority {
             1.. => format!("{warning}. Tasks with a lower priority make room, if this helps"),
             _ => warning,

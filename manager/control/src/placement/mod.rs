@@ -58,6 +58,7 @@ pub use explain::{NodeSuitability, explain};
 pub use filter::{FilterFailure, NodeFilter};
 pub use fits::{fits, has_platform, unsuitable_tasks};
 pub use forecast::could_run;
+pub(crate) use forecast::skipped_nodes;
 pub use in_place::{in_place_of, waits_for_place};
 use model::object::resources::GenericGrant;
 use model::object::task_error::TaskError;

@@ -13,6 +13,7 @@ mod clients;
 pub(crate) mod cluster;
 pub mod known;
 mod production;
+mod sockets;
 #[cfg(test)]
 pub(crate) mod testing;
 
@@ -48,7 +49,8 @@ pub struct ProblemView<'a> {
 /// can only be solved with a quorum.
 pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
     let without_topic =
-        [cluster::problems, clients::problems, images::problems::single_copies].map(|rule| rule(view));
+        [cluster::problems, clients::problems, images::problems::single_copies, sockets::skipping_services]
+            .map(|rule| rule(view));
     let of_topics = ControlTopic::ALL.iter().map(|topic| topic.problems(view));
     let mut problems: Vec<_> = without_topic.into_iter().chain(of_topics).flatten().collect();
     problems.extend(evidence::problems::unexplained(view.tables, &problems));

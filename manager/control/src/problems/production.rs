@@ -8,7 +8,7 @@ use model::object::{Cluster, VolumeCopy};
 use model::policy::backup::can_be_copied;
 use model::policy::data::LostDataPolicy;
 
-use super::{ProblemView, cluster};
+use super::{ProblemView, cluster, sockets};
 use crate::placement::policy_of;
 use crate::services::problems::advice::command;
 use crate::volumes::backup;
@@ -22,7 +22,7 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
         .volume_copies
         .iter()
         .map(|copy| no_backup(view, copy).or_else(|| backup_next_to_data(view, copy)));
-    of_cluster.into_iter().chain(of_volumes).flatten().collect()
+    of_cluster.into_iter().chain(of_volumes).flatten().chain(sockets::privileged_services(view)).collect()
 }
 
 /// These problems have no start time, because they describe something that was never set up.

@@ -1,12 +1,15 @@
-//! Attaches containers to cluster networks, for `docker run --network`. Any manager can handle the request of a node.
+//! Attaches containers to cluster networks, for `docker run --network` and `docker network connect`. An attachment never
+//! changes its networks: a new attachment replaces it. Any manager can handle the request of a node.
 //! It assigns the addresses itself, so that the attachment is complete as soon as it is in the store.
 //!
 //! Not here: what nodes receive (`attached`), and the later life cycle of attachments (`control::services::planner::attachment`).
 
+use std::sync::Arc;
+
 use control::services::start::allocate::free_address;
 use model::limits::{ATTACH_WAIT, FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX};
 use model::object::attachment::AttachedNetwork;
-use model::object::{AccessRole, Attachment, Node, NodeAvailability, NodeId, NodeRole, TaskId};
+use model::object::{AccessRole, Attachment, Network, Node, NodeAvailability, NodeId, NodeRole, TaskId};
 use model::random::SystemRandom;
 use model::wire::attach::{AttachRequest, AttachResponse};
 use model::wire::codec::encoded_bytes;
@@ -45,11 +48,15 @@ async fn attach(forward: &Forward, from: NodeId, request: &AttachRequest) -> Att
         if let Err(error) = forward.catch_up().await {
             return AttachResponse::TryAgain { reason: error.to_string() };
         }
-        let attachment = match new_attachment(&forward.store.snapshot(), from, id, request) {
+        let tables = forward.store.snapshot();
+        let attachment = match new_attachment(&tables, from, id, request) {
             Ok(attachment) => attachment,
             Err(refused) => return refused,
         };
-        match forward.propose(vec![ProposedChange::Attachment(ObjectWrite::create(attachment))]).await {
+        let replaced = replaced_attachment(&tables, from, request);
+        let removal = replaced.map(|old| ObjectWrite::Remove { id: old.id, read_at: old.meta.version });
+        let writes = removal.into_iter().chain([ObjectWrite::create(attachment)]);
+        match forward.propose(writes.map(ProposedChange::Attachment).collect()).await {
             Ok(_) => return AttachResponse::Attached { task: id },
             Err(ForwardError::Rejected(Rejection::Forbidden { reason })) => {
                 return AttachResponse::Refused { reason };
@@ -59,6 +66,22 @@ async fn attach(forward: &Forward, from: NodeId, request: &AttachRequest) -> Att
         }
     }
     AttachResponse::TryAgain { reason }
+}
+
+/// Returns the current attachment of the container whose networks the request changes.
+fn replaced_attachment<'a>(
+    tables: &'a Tables,
+    from: NodeId,
+    request: &AttachRequest,
+) -> Option<&'a Arc<Attachment>> {
+    let container = request.existing.as_ref()?;
+    tables.attachments_on_node(from).find(|known| {
+        known.container_id() == Some(&container.id) || Some(known.id) == container.first_attachment
+    })
+}
+
+fn find_network<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<Network>, AttachResponse> {
+    tables.network_by_id_or_name(name).ok_or_else(|| AttachResponse::Unknown { network: name.into() })
 }
 
 /// Returns the attachment to create, or the reason for refusing the request. Pure. The attachment always belongs to the
@@ -73,7 +96,7 @@ fn new_attachment(
     let Some(node) = tables.nodes.get(from) else {
         return Err(refused(format!("node {from} is not part of this cluster")));
     };
-    if node.spec.availability != NodeAvailability::Active {
+    if node.spec.availability != NodeAvailability::Active && !request.networks.is_empty() {
         let availability = node.spec.availability;
         return Err(refused(format!(
             "this node accepts no new containers: its availability is {availability}"
@@ -85,27 +108,37 @@ fn new_attachment(
             "{others} containers of node {from} are attached to cluster networks, which is the limit: remove containers that are not needed"
         )));
     }
-    let mut networks: Vec<AttachedNetwork> = Vec::new();
+    let replaced = replaced_attachment(tables, from, request);
+    let mut networks: Vec<AttachedNetwork> = replaced.map(|old| old.networks.clone()).unwrap_or_default();
+    let left = request.existing.as_ref().and_then(|container| container.leaves.as_deref());
+    if let Some(name) = left {
+        let network = find_network(tables, name)?;
+        if !replaced.is_some_and(|old| old.is_on(network.id)) {
+            let container = &request.container;
+            return Err(refused(format!("container {container} is not connected to network {name}")));
+        }
+        networks.retain(|known| known.network != network.id);
+    }
     for wanted in &request.networks {
-        let by_id = wanted.network.parse().ok().and_then(|id| tables.networks.get(id));
-        let Some(network) = by_id.or_else(|| tables.network_by_name(&wanted.network)) else {
-            return Err(AttachResponse::Unknown { network: wanted.network.clone() });
-        };
+        let network = find_network(tables, &wanted.network)?;
         if !network.spec.attachable {
             return Err(AttachResponse::NotAttachable { network: network.spec.name.clone() });
         }
-        // The request can contain the same network twice, by its name and by its ID.
-        if !networks.iter().any(|known| known.network == network.id) {
+        // The container can already be on the network, and the request can contain both its name and its ID.
+        if let Some(known) = networks.iter_mut().find(|known| known.network == network.id) {
+            known.aliases.clone_from(&wanted.aliases);
+        } else {
             let address = free_address(tables, network, id.0).map_err(|error| refused(error.to_string()))?;
             networks.push(AttachedNetwork { network: network.id, address, aliases: wanted.aliases.clone() });
         }
     }
-    if networks.is_empty() {
+    if networks.is_empty() && left.is_none() {
         return Err(refused("no network given".into()));
     }
     let attachment = Attachment {
         container: request.container.clone(),
-        nameservers: request.nameservers.clone(),
+        connected_container: request.existing.as_ref().map(|container| container.id.clone()),
+        nameservers: replaced.map_or(&request.nameservers, |old| &old.nameservers).clone(),
         is_untrusted: !is_node_of_admins(node),
         ..Attachment::new(id, from, networks)
     };
@@ -125,12 +158,10 @@ fn is_node_of_admins(node: &Node) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
+    use model::object::NetworkId;
     use model::object::network::{NetworkSpec, Subnet};
-    use model::object::{Network, NetworkId};
     use model::policy::access::ACCESS_LABEL;
-    use model::wire::attach::AttachNetwork;
+    use model::wire::attach::{AttachNetwork, ExistingContainer};
 
     use super::*;
 
@@ -177,6 +208,33 @@ mod tests {
         let full = "network front has no free address: all 253 are given out";
         let refused = ask(&tables, 1, 999, &["front"]).unwrap_err();
         assert_eq!(refused, AttachResponse::Refused { reason: full.into() });
+    }
+
+    #[test]
+    fn a_connected_container_keeps_its_other_networks_and_addresses() {
+        let mut tables = tables();
+        let first = ask(&tables, 1, 1, &["front"]).unwrap();
+        tables.set(first.id, Some(Arc::new(first.clone())));
+        let request = |joins: &[&str], leaves: Option<&str>| AttachRequest {
+            networks: Vec::from_iter(
+                joins.iter().map(|name| AttachNetwork { network: (*name).into(), aliases: Vec::new() }),
+            ),
+            existing: Some(ExistingContainer {
+                id: "c".into(),
+                first_attachment: Some(first.id),
+                leaves: leaves.map(Into::into),
+            }),
+            ..AttachRequest::default()
+        };
+        let change = |tables: &Tables, request| new_attachment(tables, NodeId(1), TaskId(2), &request);
+        let both = change(&tables, request(&["back"], None)).unwrap();
+        assert_eq!((&both.networks[0], both.networks[1].network), (&first.networks[0], NetworkId(2)));
+        assert!(change(&tables, request(&[], Some("front"))).unwrap().networks.is_empty());
+        assert!(matches!(change(&tables, request(&[], Some("back"))), Err(AttachResponse::Refused { .. })));
+        assert!(
+            replaced_attachment(&tables, NodeId(2), &request(&["back"], None)).is_none(),
+            "a node can only replace its own attachments"
+        );
     }
 
     #[test]

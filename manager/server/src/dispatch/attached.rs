@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::container::DnsConfig;
+use model::object::container_networks::CONNECTED_CONTAINER_LABEL;
 use model::object::ports::EndpointMode;
 use model::object::service::{NetworkAttachment, RuntimeKind};
 use model::object::{Attachment, NetworkId, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState};
@@ -52,6 +53,9 @@ pub fn assigned_spec(tables: &Tables, attachment: &Attachment) -> AssignedSpec {
     task.networks = attachment.networks.iter().map(|there| network(there.network)).collect();
     task.container.dns = (!attachment.nameservers.is_empty())
         .then(|| DnsConfig { nameservers: attachment.nameservers.clone(), ..DnsConfig::default() });
+    if let Some(container) = &attachment.connected_container {
+        task.container.labels.insert(CONNECTED_CONTAINER_LABEL.into(), container.clone());
+    }
     AssignedSpec {
         service: service_id(attachment),
         number: SPEC,

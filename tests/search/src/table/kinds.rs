@@ -59,6 +59,7 @@ pub const KINDS: &[ServiceKind] = &[
     kind("both",        &[Rows, Bound],          "volumes: ['both:/data']", "replicas: 1, labels: {swarm.copy: 30s, swarm.backup: '* * * * *'}"),
     kind("files",       &[VersionIn("/files/version")],   "volumes: ['./files:/files:ro']", "replicas: 1"),
     kind("secret",      &[VersionIn("/run/secrets/key")], "secrets: [key]", "replicas: 1"),
+    kind("socket",      &[],                     "volumes: ['/var/run/docker.sock:/docker.sock']", "replicas: 1, labels: {swarm.docker-socket: engine}"),
     kind("built",       &[VersionIn("/version")],         "build: built", "replicas: 1"),
     // Clients reach the member through the port of its main service.
     kind("group",       &[],                     "", "replicas: 1"),

@@ -18,6 +18,7 @@ pub mod procfs;
 pub mod program;
 pub mod ruleset;
 
+use std::io;
 use std::net::IpAddr;
 
 use model::object::Cidr;
@@ -31,4 +32,13 @@ pub struct Bridge {
     pub address: IpAddr,
     /// Subnet from which the containers on the bridge get their addresses. `None` if the engine does not report it.
     pub subnet: Option<Cidr>,
+}
+
+/// Runs `work` in a new thread, which can enter another namespace without affecting other work.
+pub async fn in_own_thread<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().spawn(move || drop(sender.send(work())))?;
+    result.await.map_err(io::Error::other)?
 }

@@ -143,7 +143,7 @@ async fn containers_are_isolated_without_the_rule_of_the_engine() {
 #[tokio::test]
 async fn network_exists_as_long_as_its_containers() {
     let node = node();
-    let name = format!("swarm-{}", node.id);
+    let name = format!("zz-swarm-{}", node.id);
     let tasks = [(); 4].map(|()| sleeper(&node));
     // All containers are created at the same time, but they share one network.
     let prepared = futures_util::future::join_all(tasks.iter().map(|task| node.prepare(task))).await;

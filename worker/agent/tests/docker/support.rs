@@ -73,6 +73,8 @@ impl DockerTestNode {
             foreign_ports: "/nonexistent/ports".into(),
             data_runs: "/nonexistent/runs".into(),
             image_records: None,
+            connected_containers: "/nonexistent/connected".into(),
+            docker_socket: None,
         };
         let runtime = Arc::new(DockerRuntime::new(settings, &tasks));
         let (bridge, images) = (runtime.bridge(), runtime.image_exchange());

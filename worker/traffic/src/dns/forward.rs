@@ -39,6 +39,9 @@ const DNS_FORWARD_TIME_MAX: Duration = Duration::from_millis(4_500);
 /// Maximum size of the `resolv.conf` file with the resolvers of the host.
 const DNS_RESOLV_CONF_BYTES_MAX: u64 = 64 << 10;
 
+/// Port at which a connected container passes the node's queries to the engine's DNS server (`DnsClient::has_engine_dns`).
+pub const ENGINE_RELAY_PORT: u16 = 65_053;
+
 /// Sends a query to a DNS server on a cluster network, and returns the response.
 pub type MeshExchange = Box<dyn Fn(ForwardedQuery) -> BoxFuture<'static, io::Result<Vec<u8>>> + Send + Sync>;
 
@@ -108,12 +111,12 @@ impl Forwarder {
     ) -> Option<Vec<u8>> {
         let is_udp = protocol == PortProtocol::Udp;
         let bytes_max = if is_udp { question.udp_bytes() } else { DNS_ANSWER_BYTES_MAX };
-        self.try_resolvers(asker, |resolver, id| async move {
+        self.try_resolvers(self.resolvers(asker, client), |resolver, id| async move {
             let message = question.forwarded(id);
             let target = self.zone.read().expect("no holder panics").target_at(asker, resolver.ip());
             let answer = match target.and(self.mesh.as_ref()) {
                 Some(mesh) => mesh(ForwardedQuery { client, resolver, protocol, message }).await?,
-                None if !may_leave_mesh(asker, resolver.ip()) => {
+                None if !asker.has_engine_dns() && !may_leave_mesh(asker, resolver.ip()) => {
                     return Err(io::ErrorKind::PermissionDenied.into());
                 }
                 None if is_udp => udp(resolver, &message).await?,
@@ -126,13 +129,12 @@ impl Forwarder {
 
     async fn try_resolvers<Response>(
         &self,
-        asker: &DnsClient,
+        resolvers: Vec<SocketAddr>,
         query: impl Fn(SocketAddr, u16) -> Response,
     ) -> Option<Vec<u8>>
     where
         Response: Future<Output = io::Result<Option<Vec<u8>>>>,
     {
-        let resolvers = self.resolvers(asker);
         let one_after_the_other = async {
             for (number, resolver) in resolvers.iter().enumerate() {
                 // The last server may use all of the remaining time, because no other server follows.
@@ -151,7 +153,10 @@ impl Forwarder {
         timeout(DNS_FORWARD_TIME_MAX, one_after_the_other).await.ok().flatten()
     }
 
-    fn resolvers(&self, asker: &DnsClient) -> Vec<SocketAddr> {
+    fn resolvers(&self, asker: &DnsClient, client: IpAddr) -> Vec<SocketAddr> {
+        if asker.has_engine_dns() {
+            return vec![SocketAddr::new(client, ENGINE_RELAY_PORT)];
+        }
         let mut host = self.host.lock().expect("no holder panics");
         if asker.resolvers.is_empty() {
             host.follow(&self.resolv_conf);

@@ -17,6 +17,9 @@ use crate::names::{NameAnswer, QueryKind, RECORD_TTL_SECONDS, RecordData};
 /// fragmentation.
 const DNS_UDP_BYTES_MAX: usize = 1232;
 
+/// Time to live of the records that the engine's DNS server creates for containers.
+const ENGINE_TTL_SECONDS: u32 = 600;
+
 /// Maximum size of a UDP response without EDNS.
 const PLAIN_BYTES: usize = 512;
 
@@ -157,6 +160,14 @@ impl DnsQuery {
         }
         bytes.get_mut(..2)?.copy_from_slice(&self.metadata.id.to_be_bytes());
         Some(bytes)
+    }
+
+    /// Returns the IPv4 addresses in a response of the engine's DNS server, if they belong to its own containers. Only the
+    /// time to live distinguishes them from the records that the engine has received from another server.
+    pub fn container_addresses(response: &[u8]) -> Vec<IpAddr> {
+        let records = Message::from_vec(response).map(|message| message.answers).unwrap_or_default();
+        let own = records.iter().filter(|record| record.ttl == ENGINE_TTL_SECONDS);
+        own.filter_map(|record| record.data.ip_addr()).collect()
     }
 
     /// Returns `true` if a response contains this query in its question section.

@@ -24,9 +24,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
+use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use model::limits::{DNS_CONNECTIONS_PER_SOURCE_MAX, DNS_UNKNOWN_CLIENT_WAIT};
+use model::object::ports::PortProtocol;
 use model::random::Random;
 use model::rate_limit::RateLimiter;
 use model::time::Clock;
@@ -37,10 +39,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use self::forward::Forwarder;
-pub use self::forward::{ForwardedQuery, MeshExchange, exchange_on_stream};
+pub use self::forward::{ENGINE_RELAY_PORT, ForwardedQuery, MeshExchange, exchange_on_stream};
 use self::message::{DecodedMessage, DnsQuery};
 pub use self::task_directory::{NetworkNotReady, TaskDirectory};
-use super::names::{DnsClient, NameAnswer, Zone};
+use super::names::{DnsClient, NameAnswer, QueryKind, Zone};
 use crate::limits::{DropCounts, TrafficLimit};
 use crate::marks::mark;
 
@@ -60,6 +62,9 @@ const DNS_UNKNOWN_CLIENT_QUERIES_MAX: usize = 64;
 const DNS_UNKNOWN_CLIENT_QUERIES_PER_SOURCE_MAX: usize = 8;
 /// Maximum number of attempts to find a port for the DNS server that is free for both UDP and TCP.
 const DNS_PORT_TRIES_MAX: u32 = 16;
+
+/// How long the engine can take to resolve a name that also exists in the cluster. It answers at once for its own containers.
+const ENGINE_ANSWER_WAIT: Duration = Duration::from_millis(250);
 
 /// Identifies the client of a DNS query by its source address.
 #[derive(Clone)]
@@ -192,9 +197,24 @@ struct DnsServer {
 /// What the DNS server of a node must do with a message that it has received.
 enum QueryAction {
     Answer(Vec<u8>),
-    Forward(Box<DnsQuery>, DnsClient),
+    Forward(Box<OpenQuery>),
     /// The message gets no response.
     Drop,
+}
+
+/// A query that needs another DNS server.
+struct OpenQuery {
+    question: DnsQuery,
+    asker: DnsClient,
+    /// Response for a name of the cluster. A container with this name on the asker's local networks takes precedence.
+    of_cluster: Option<Vec<u8>>,
+}
+
+impl OpenQuery {
+    /// Returns the response if no other server is asked, or if none has an answer.
+    fn fallback(self) -> Vec<u8> {
+        self.of_cluster.unwrap_or_else(|| self.question.failure())
+    }
 }
 
 impl DnsServer {
@@ -262,10 +282,26 @@ impl DnsServer {
             None => NameAnswer::External,
         };
         let bytes_max = bytes_max.unwrap_or_else(|| question.udp_bytes());
-        match question.answer(&answer, bytes_max) {
-            Some(answer) => QueryAction::Answer(answer),
-            None => QueryAction::Forward(Box::new(question), asker),
-        }
+        let of_cluster = match (&answer, question.answer(&answer, bytes_max)) {
+            (NameAnswer::NoSuchName, _) if asker.has_engine_dns() => None,
+            (_, response) if asker.has_engine_dns() && question.query_kind() == QueryKind::A => response,
+            (_, Some(response)) => return QueryAction::Answer(response),
+            (_, None) => None,
+        };
+        QueryAction::Forward(Box::new(OpenQuery { question, asker, of_cluster }))
+    }
+
+    async fn forward(&self, protocol: PortProtocol, query: OpenQuery, client: IpAddr) -> Vec<u8> {
+        let forwarded = self.forwarder.forward(protocol, &query.question, &query.asker, client);
+        let response = if query.of_cluster.is_some() {
+            // The engine also resolves the names of all containers at the node's bridge, whatever their cluster networks are.
+            let is_local = |address: IpAddr| (self.askers.find)(address).is_none();
+            let response = timeout(ENGINE_ANSWER_WAIT, forwarded).await.ok().flatten();
+            response.filter(|response| DnsQuery::container_addresses(response).into_iter().any(is_local))
+        } else {
+            forwarded.await
+        };
+        response.unwrap_or_else(|| query.fallback())
     }
 }
 

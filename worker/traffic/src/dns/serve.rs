@@ -64,16 +64,15 @@ async fn answer(
 ) {
     match server.handle_message(bytes, from.ip(), asker, None) {
         QueryAction::Answer(answer) => send(socket, &answer, from).await,
-        QueryAction::Forward(question, asker) => {
+        QueryAction::Forward(query) => {
             let Some(place) = server.forward_permit(from.ip()) else {
-                return send(socket, &question.failure(), from).await;
+                return send(socket, &query.fallback(), from).await;
             };
             let server = server.clone();
             let socket = socket.clone();
             let tasks = server.tasks.clone();
             tasks.spawn_until_stopped(async move {
-                let answer = server.forwarder.forward(PortProtocol::Udp, &question, &asker, from.ip()).await;
-                send(&socket, &answer.unwrap_or_else(|| question.failure()), from).await;
+                send(&socket, &server.forward(PortProtocol::Udp, *query, from.ip()).await, from).await;
                 drop(place);
             });
         }
@@ -125,12 +124,9 @@ async fn connection(server: &DnsServer, mut stream: TcpStream, from: IpAddr) -> 
         let asker = (server.askers.find)(from);
         let answer = match server.handle_message(&message, from, asker, Some(DNS_ANSWER_BYTES_MAX)) {
             QueryAction::Answer(answer) => answer,
-            QueryAction::Forward(question, asker) => match server.forward_permit(from) {
-                Some(_place) => {
-                    let answer = server.forwarder.forward(PortProtocol::Tcp, &question, &asker, from).await;
-                    answer.unwrap_or_else(|| question.failure())
-                }
-                None => question.failure(),
+            QueryAction::Forward(query) => match server.forward_permit(from) {
+                Some(_place) => server.forward(PortProtocol::Tcp, *query, from).await,
+                None => query.fallback(),
             },
             QueryAction::Drop => return Ok(()),
         };

@@ -68,7 +68,8 @@ impl TaskDirectory {
         let is_own = |address: &IpAddr| *address != Ipv4Addr::LOCALHOST && *address != Ipv6Addr::LOCALHOST;
         let addresses: Vec<IpAddr> = addresses.into_iter().filter(is_own).collect();
         let mut known = self.known();
-        if known.addresses.get(&task).map_or(&[][..], Vec::as_slice) == addresses {
+        let is_registered = addresses.iter().all(|address| known.tasks.contains_key(address));
+        if is_registered && known.addresses.get(&task).map_or(&[][..], Vec::as_slice) == addresses {
             return;
         }
         for address in known.addresses.remove(&task).unwrap_or_default() {

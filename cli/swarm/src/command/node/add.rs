@@ -5,14 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use anyhow::Context;
 use model::engine_api::node::Node;
 use model::engine_api::swarm::{JoinRequest, Swarm};
-use model::engine_api::system::GossipMember;
+use model::engine_api::system::{GossipMember, VersionInfo};
 use model::member_state::MemberState;
 use model::object::NodeRole;
-use serde_json::Value;
 
 use crate::client::ApiClient;
 use crate::command::NodeRoleArg;
-use crate::command::edit::text;
 use crate::context::endpoint::DaemonEndpoint;
 use crate::context::machines::KnownMachine;
 use crate::context::ssh::SshAddress;
@@ -110,11 +108,11 @@ fn is_manager(node: &Node) -> bool {
 }
 
 async fn describe_cluster(client: &ApiClient) -> anyhow::Result<ExistingCluster> {
-    let version: Value = client.get("/version").await?;
+    let version: VersionInfo = client.get("/version").await?;
     let members: Vec<GossipMember> = client.get("/swarm/x/gossip").await?;
     let alive = members.iter().filter(|member| member.state == MemberState::Alive);
     Ok(ExistingCluster {
-        version: text(&version, &["Version"]).parse().context("the manager has an invalid version")?,
+        version: version.swarm_version().parse().context("the manager has an invalid version")?,
         nodes: client.get("/nodes").await?,
         addresses: alive.filter_map(|member| member.addr.parse().ok()).collect(),
         manager: client.endpoint().ssh_address(),

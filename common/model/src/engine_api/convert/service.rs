@@ -11,6 +11,8 @@ use crate::object::service::{JobStatus, UpdateStatus};
 use crate::object::{Service, ServiceMode, ServiceSpec};
 use crate::time::Timestamp;
 
+pub const ISOLATION_DEFAULT: &str = "default";
+
 /// Converts a service to the API's format.
 pub fn service_to_api(service: &Service) -> api::Service {
     let spec = service_spec_to_api(service.spec());
@@ -83,24 +85,46 @@ pub fn insert_defaults(spec: &mut api::ServiceSpec, order: UpdateOrder) {
     task.resources.get_or_insert_default();
     task.placement.get_or_insert_default();
     let restart = task.restart_policy.get_or_insert_default();
-    set_if_empty(&mut restart.condition, "any");
     restart.delay.get_or_insert(super::nanoseconds(RESTART_DELAY_DEFAULT));
-    restart.max_attempts.get_or_insert(0);
     let is_job = spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some();
     if !is_job {
-        insert_update_defaults(&mut spec.update_config, order);
-        insert_update_defaults(&mut spec.rollback_config, order);
+        for config in [&mut spec.update_config, &mut spec.rollback_config] {
+            // A service without update settings updates one task at a time. If a client sends update settings, a
+            // `parallelism` of 0 updates all tasks at once.
+            let config = config.get_or_insert(api::UpdateConfig { parallelism: 1, ..Default::default() });
+            config.monitor.get_or_insert(super::nanoseconds(UPDATE_MONITOR_DEFAULT));
+        }
     }
     set_if_empty(&mut spec.endpoint_spec.get_or_insert_default().mode, "vip");
+    complete_policies(spec, || order);
 }
 
-fn insert_update_defaults(config: &mut Option<api::UpdateConfig>, order: UpdateOrder) {
-    // A service without update settings updates one task at a time. If a client sends update settings, a `parallelism`
-    // of 0 updates all tasks at once.
-    let config = config.get_or_insert(api::UpdateConfig { parallelism: 1, ..Default::default() });
-    set_if_empty(&mut config.failure_action, "pause");
-    config.monitor.get_or_insert(super::nanoseconds(UPDATE_MONITOR_DEFAULT));
-    set_if_empty(&mut config.order, &order.to_string());
+/// Fills in what Docker returns even without `insertDefaults`. `order` is the order that Swarm selects for the service.
+pub fn complete_settings(spec: &mut api::ServiceSpec, order: impl Fn() -> UpdateOrder) {
+    // Docker returns these objects if the client has sent them empty, as most clients do. Swarm does not store this.
+    let task = &mut spec.task_template;
+    let resources = task.resources.get_or_insert_default();
+    resources.limits.get_or_insert_default();
+    resources.reservations.get_or_insert_default();
+    task.placement.get_or_insert_default();
+    if let Some(container) = &mut task.container_spec {
+        set_if_empty(&mut container.isolation, ISOLATION_DEFAULT);
+    }
+    complete_policies(spec, order);
+}
+
+/// Completes the policies for restarts, updates and rollbacks that the spec contains.
+fn complete_policies(spec: &mut api::ServiceSpec, order: impl Fn() -> UpdateOrder) {
+    if let Some(restart) = &mut spec.task_template.restart_policy {
+        set_if_empty(&mut restart.condition, "any");
+        restart.max_attempts.get_or_insert(0);
+    }
+    for config in spec.update_config.iter_mut().chain(&mut spec.rollback_config) {
+        set_if_empty(&mut config.failure_action, "pause");
+        if config.order.is_empty() {
+            config.order = order().to_string();
+        }
+    }
 }
 
 fn set_if_empty(word: &mut String, default: &str) {

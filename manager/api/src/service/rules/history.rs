@@ -106,6 +106,8 @@ fn member_changes(
     let change = |name: &String| {
         let shown = |item: &String| match name.as_str() {
             ENVIRONMENT => redact::variable(role, item),
+            MOUNTS => redact::mount(role, item),
+            name if name.starts_with(LOG_OPTIONS) => redact::option(role, item),
             _ => item.clone(),
         };
         let before = before.get(name).unwrap_or(&none);
@@ -170,6 +172,8 @@ fn excerpt(text: &str, other: &str) -> String {
 
 /// Path of the field in a service spec that contains the environment variables.
 const ENVIRONMENT: &str = "TaskTemplate.ContainerSpec.Env";
+const MOUNTS: &str = "TaskTemplate.ContainerSpec.Mounts";
+const LOG_OPTIONS: &str = "TaskTemplate.LogDriver.Options.";
 
 fn short_name(name: &str) -> &str {
     let inner = name.strip_prefix("TaskTemplate.").unwrap_or(name);

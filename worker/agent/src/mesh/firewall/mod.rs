@@ -16,7 +16,6 @@ mod tasks;
 mod trace;
 
 use std::collections::BTreeSet;
-use std::io;
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,13 +140,4 @@ async fn closed_ports(
     passed.extend(untested.into_iter().filter(|port| !closed.contains_key(port)));
     *probe = Some(open);
     Ok(closed)
-}
-
-/// Runs `work` in a new thread, which can enter another network namespace without affecting other work.
-async fn in_own_thread<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let (sender, result) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new().spawn(move || drop(sender.send(work())))?;
-    result.await.map_err(io::Error::other)?
 }

@@ -18,10 +18,10 @@ use tokio::process::Command;
 use tracing::debug;
 use traffic::table::PublishedPort;
 
-use super::in_own_thread;
 use super::packets::{self, UNUSED_PORT};
 use super::restrictions::{self, FirewallRules};
 use super::trace::{self, PacketStage, PacketTrace, ResponsePath};
+use crate::machine::in_own_thread;
 use crate::machine::nft;
 use crate::machine::program;
 

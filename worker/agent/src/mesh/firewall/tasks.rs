@@ -11,9 +11,8 @@ use model::object::ports::PortProtocol;
 use nix::sched::{CloneFlags, setns};
 use traffic::orders::ListenerId;
 
-use super::in_own_thread;
 use super::packets::{self, UNUSED_PORT};
-use crate::machine::Bridge;
+use crate::machine::{Bridge, in_own_thread};
 use crate::mesh::MeshState;
 use crate::runtime::docker::container_processes;
 

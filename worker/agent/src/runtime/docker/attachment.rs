@@ -5,30 +5,37 @@
 //! container, which is recognized by its labels. From then on, the task follows the state of the container: it is
 //! `Starting` while the container is not running, and ends when the container is removed. If the task is removed first,
 //! the container continues to run without cluster networks.
+//!
+//! `docker network connect` and `disconnect` create a new task for an existing container, which replaces its earlier task. This
+//! task connects the container to the node's network, and finds it through `connected`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bollard::models::ContainerInspectResponse;
+use bollard::models::{ContainerInspectResponse, NetworkConnectRequest};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use model::limits::ENGINE_RETRY_MAX;
+use model::limits::{ENGINE_RETRY_MAX, ENGINE_STEP_TIME_MAX};
 use model::object::TaskId;
+use model::object::container_networks::{CONNECTED_CONTAINER_LABEL, ENGINE_DNS};
 use model::object::service::RuntimeKind;
 use model::object::task::ContainerStatus;
 use model::object::task_error::TaskError;
 use model::wire::logs::LogLine;
 use system::shutdown::BackgroundTasks;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 use traffic::dns::TaskDirectory;
 use traffic::task_port::TaskAddresses;
 
+use super::address::ContainerAddresses;
 use super::bridge::{NetworkHold, NodeNetwork};
+use super::connected::{ConnectedContainer, ConnectedContainers};
 use super::container_state::{self, ContainerStage, stage};
 use super::containers::TaskContainers;
+use super::engine::EngineCallKind;
 use super::{address, names};
 use crate::runtime::{
     CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskExit, TaskHealth, TaskRuntime,
@@ -51,6 +58,7 @@ pub struct Attachments {
     pub(super) containers: TaskContainers,
     pub(super) network: Arc<NodeNetwork>,
     pub(super) names: Arc<TaskDirectory>,
+    pub(super) connected: Arc<ConnectedContainers>,
     pub(super) tasks: BackgroundTasks,
     pub(super) awaited: watch::Sender<BTreeMap<TaskId, AwaitedContainer>>,
     /// Tasks that no longer belong to a container (see `detach`) and that the agent has not removed yet. They are
@@ -71,8 +79,8 @@ pub(super) struct AwaitedContainer {
     /// Settings for the container, or the reason why it cannot be created.
     settings: Result<AttachmentSettings, AttachmentError>,
     until: Instant,
-    /// Keeps the network until the container has joined it.
-    _held: Option<NetworkHold>,
+    /// Keeps the network until the container has joined it. `None` if no container will be created.
+    held: Option<NetworkHold>,
 }
 
 impl Attachments {
@@ -92,6 +100,61 @@ impl Attachments {
         self.containers.known.wake(task);
     }
 
+    /// Prepares the start of a connected container, so that its first command already finds the names of the cluster. The caller
+    /// drops the result when the engine has responded to the start. Returns `None` for other containers.
+    pub async fn watch_start(&self, container: &str) -> Option<oneshot::Sender<()>> {
+        if self.connected.is_empty() {
+            return None;
+        }
+        let found = self.containers.inspect(container).await.ok()??;
+        let task = self.connected.task_of(found.id.as_deref()?)?;
+        if stage(&found).ok()? == ContainerStage::Running {
+            return None;
+        }
+        let gateway = self.network.hold().await.ok()?.address;
+        let addresses = ContainerAddresses::of(&found, gateway)?.of_connected(self.connected.get(task)?);
+        let engine = self.containers.engine.clone();
+        let names = self.names.clone();
+        let (guard, ended) = oneshot::channel();
+        self.tasks.spawn_until_stopped(async move {
+            let start = async {
+                let _ = ended.await; // the caller drops the sender
+                Ok(())
+            };
+            // After an error, `look` adds the addresses.
+            let _ =
+                addresses.add_during(&engine, start, |address| names.set_addresses(task, [address])).await;
+        });
+        Some(guard)
+    }
+
+    /// Connects an existing container to the node's network, and gives it the addresses of the task.
+    async fn connect(&self, setup: &TaskSetup, container: &str) -> Result<(), RunError> {
+        let was_removed = || RunError::Fatal("the container was removed".into());
+        let found = self.containers.inspect(container).await?.ok_or_else(was_removed)?;
+        let network = names::network_name(self.containers.known.node);
+        let joined = found.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
+        if !joined.is_some_and(|joined| joined.contains_key(&network)) {
+            let request = NetworkConnectRequest { container: container.into(), endpoint_config: None };
+            let call = async |client: bollard::Docker| client.connect_network(&network, request).await;
+            self.containers.engine.call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, call).await?;
+        }
+        let labels = found.config.as_ref().and_then(|config| config.labels.as_ref());
+        let first = names::watching_task(labels, self.containers.known.node);
+        let earlier = self.connected.task_of(container).or(first).filter(|earlier| *earlier != setup.task);
+        let dns = setup.spec.container.dns.as_ref();
+        let record = ConnectedContainer {
+            id: container.into(),
+            addresses: setup.addresses.clone(),
+            relays_dns: dns.is_some_and(|dns| dns.nameservers == [ENGINE_DNS.to_string()]),
+        };
+        let connected = self.connected.clone();
+        let task = setup.task;
+        tokio::task::spawn_blocking(move || connected.insert(task, record)).await.expect("no panic")?;
+        earlier.inspect(|earlier| self.containers.known.wake(*earlier));
+        self.look(task).await.map(drop)
+    }
+
     async fn hold(&self, setup: &TaskSetup) -> Result<(AttachmentSettings, NetworkHold), RunError> {
         let held = self.network.hold().await?;
         let node = self.containers.known.node;
@@ -107,17 +170,27 @@ impl Attachments {
     }
 
     async fn find(&self, task: TaskId) -> Result<Option<ContainerInspectResponse>, RunError> {
-        self.containers.find_labelled(task, names::attachment_filter(self.containers.known.node, task)).await
+        if let Some(record) = self.connected.get(task) {
+            self.containers.known.remember(task, &record.id);
+            return self.containers.inspect(&record.id).await;
+        }
+        let filter = names::attachment_filter(self.containers.known.node, task);
+        let found = self.containers.find_labelled(task, filter).await?;
+        // The labels of a container still name its first task after a later task has replaced it.
+        Ok(found.filter(|found| self.connected.task_of(found.id.as_deref().unwrap_or_default()).is_none()))
     }
 
     /// Returns how much longer the task waits for its container, or `None` if it does not wait.
     fn awaited_for(&self, task: TaskId) -> Option<Duration> {
-        let until = self.awaited.borrow().get(&task)?.until;
+        let until = self.awaited.borrow().get(&task).filter(|awaited| awaited.held.is_some())?.until;
         until.checked_duration_since(Instant::now()).filter(|left| !left.is_zero())
     }
 
     fn no_more_awaited(&self, task: TaskId) {
-        self.awaited.send_if_modified(|awaited| awaited.remove(&task).is_some());
+        self.awaited.send_if_modified(|awaited| {
+            // An entry of `docker network connect` holds no network. It must stay until `wait_for_settings` has read it.
+            awaited.get(&task).is_some_and(|entry| entry.held.is_some()) && awaited.remove(&task).is_some()
+        });
     }
 
     /// Removes this node's network from the Docker Engine, in the background, if no other container needs it.
@@ -158,16 +231,22 @@ impl TaskRuntime for Attachments {
         _: ProgressCallback<'a>,
     ) -> BoxFuture<'a, Result<(), RunError>> {
         Box::pin(async move {
-            let held = self.hold(setup).await;
-            let (place, held, outcome) = match held {
-                Ok((place, held)) => (Ok(place), Some(held), Ok(())),
+            let prepared = async {
+                let (place, held) = self.hold(setup).await?;
+                match setup.spec.container.labels.get(CONNECTED_CONTAINER_LABEL) {
+                    Some(container) => self.connect(setup, container).await.map(|()| (place, None)),
+                    None => Ok((place, Some(held))),
+                }
+            };
+            let (place, held, outcome) = match prepared.await {
+                Ok((place, held)) => (Ok(place), held, Ok(())),
                 Err(error) => (Err(AttachmentError::Network(error.clone())), None, Err(error)),
             };
             let now = Instant::now();
             self.awaited.send_modify(|awaited| {
                 awaited.retain(|_, awaited| awaited.until > now);
                 let until = now + ATTACH_UNUSED_TIME_MAX;
-                awaited.insert(setup.task, AwaitedContainer { settings: place, until, _held: held });
+                awaited.insert(setup.task, AwaitedContainer { settings: place, until, held });
             });
             outcome
         })
@@ -201,7 +280,7 @@ impl TaskRuntime for Attachments {
             };
             let network = names::network_name(self.containers.known.node);
             // DNS queries of the container wait for its registration, so most programs connect after this step.
-            address::add_missing(&found, &network).await;
+            address::add_missing(&found, &network, self.connected.get(task)).await;
             self.names.set_addresses(task, container_state::address_in(&found, &network)?);
             self.no_more_awaited(task);
             seen_as_task(&found)
@@ -240,8 +319,12 @@ impl TaskRuntime for Attachments {
     fn remove(&self, task: TaskId) -> BoxFuture<'_, Result<(), RunError>> {
         self.detach(task);
         self.detached_tasks().remove(&task);
+        self.connected.remove(task);
+        let container = self.containers.known.container(task);
         self.containers.known.forget(task);
         self.names.set_addresses(task, None);
+        // If a later task represents the same container, it must register the address again.
+        container.inspect(|container| self.containers.known.wake_container(container));
         self.leave();
         Box::pin(std::future::ready(Ok(())))
     }

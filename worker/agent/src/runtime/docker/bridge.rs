@@ -161,7 +161,7 @@ impl NodeNetwork {
     /// Returns `false` if some rules could not be applied.
     async fn isolate_containers(&self, bridge: &Bridge, last_problem: &mut Option<String>) -> bool {
         let problem =
-            isolation::apply(&self.name(), &bridge.interface).await.err().map(|error| format!("{error:#}"));
+            isolation::apply(&self.table(), &bridge.interface).await.err().map(|error| format!("{error:#}"));
         let mut is_complete = problem.is_none();
         for (rules, result) in [
             ("addresses of containers", sources::renew(&bridge.interface).await),
@@ -215,7 +215,7 @@ impl NodeNetwork {
             Err(error) if error.has_status(NOT_FOUND) => {}
             Err(error) => return Err(error),
         }
-        isolation::remove(&name).await;
+        isolation::remove(&self.table()).await;
         isolation::close_firewall(&interface(self.node)).await;
         metadata::remove(&interface(self.node)).await;
         sources::remove(&interface(self.node)).await;
@@ -233,6 +233,11 @@ impl NodeNetwork {
 
     fn name(&self) -> String {
         names::network_name(self.node)
+    }
+
+    /// Returns the name of the tables in the packet filter. The mesh uses the same name.
+    fn table(&self) -> String {
+        format!("swarm-{}", self.node)
     }
 
     fn refused(&self, error: EngineCallError) -> RunError {

@@ -8,7 +8,8 @@
 //!   stacks. `api_sockets`: sockets on which tasks use the API.
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
 //!   `logs`, `frames`: read logs. `log_rotation`: limits their size.
-//! - `attachment`: containers that users start on cluster networks. `address`: gives containers their cluster addresses.
+//! - `docker_socket`: the socket that containers get instead of the engine's.
+//! - `attachment`, `connected`: containers of users on cluster networks. `address`: gives containers their cluster addresses.
 //! - `foreign_writers`, `data_runs`: other containers on the data of a task. `interruption`: whether the engine has stopped a
 //!   container. `progress`: whether the engine hangs.
 //! - `group`: containers that use the namespaces of another one. `metadata`: blocks the metadata service of a cloud.
@@ -48,6 +49,7 @@ pub use self::address::container_processes;
 pub use self::api_sockets::TaskApiSockets;
 pub use self::attachment::{AttachmentSettings, Attachments};
 use self::bridge::NodeNetwork;
+use self::connected::ConnectedContainers;
 use self::container_state::ContainerStage;
 use self::containers::TaskContainers;
 use self::data_runs::DataRuns;
@@ -81,12 +83,14 @@ mod api_sockets;
 mod attachment;
 mod bridge;
 mod command;
+mod connected;
 mod container;
 mod container_list;
 mod container_state;
 mod containers;
 mod data_check;
 mod data_runs;
+mod docker_socket;
 mod early_exit;
 mod engine;
 mod foreign_writers;
@@ -140,6 +144,10 @@ pub struct DockerSettings {
     pub data_runs: PathBuf,
     /// File that records which images Swarm has fetched or built. Without it, they are only known until a restart.
     pub image_records: Option<PathBuf>,
+    /// File that records the containers of `docker network connect`.
+    pub connected_containers: PathBuf,
+    /// The socket that containers get if they mount `docker.sock`. Without it, they get the engine's socket.
+    pub docker_socket: Option<PathBuf>,
 }
 
 /// Returns the value of `DockerSettings::prefer_offline` according to the environment variable [`PREFER_OFFLINE`].
@@ -163,6 +171,8 @@ pub struct DockerRuntime {
     data_runs: Arc<DataRuns>,
     other_containers: OtherContainers,
     api_sockets: Arc<dyn TaskApiSockets>,
+    docker_socket: Option<PathBuf>,
+    connected: Arc<ConnectedContainers>,
 }
 
 impl DockerRuntime {
@@ -177,6 +187,9 @@ impl DockerRuntime {
         tasks.spawn_until_stopped(watch::follow(engine.clone(), known.clone()));
         let exchange = Arc::new(ImageExchange::new(engine.clone(), settings.image_records));
         let containers = TaskContainers { engine, known };
+        if let Some(socket) = settings.docker_socket.clone() {
+            tasks.spawn_until_stopped(docker_socket::follow(containers.clone(), socket));
+        }
         Self {
             images: ImagePuller::new(exchange.clone(), tasks.clone(), settings.prefer_offline),
             exchange,
@@ -187,6 +200,8 @@ impl DockerRuntime {
             projects: ProjectFolders::new(settings.projects),
             names: settings.names,
             api_sockets: settings.api_sockets,
+            docker_socket: settings.docker_socket,
+            connected: Arc::new(ConnectedContainers::load(settings.connected_containers)),
             foreign_ports: Arc::new(ForeignPorts::load(settings.foreign_ports)),
             other_containers: OtherContainers::new(settings.node),
             data_runs: Arc::new(DataRuns::load(settings.data_runs)),
@@ -216,6 +231,7 @@ impl DockerRuntime {
             containers: self.containers.clone(),
             network: self.network.clone(),
             names: self.names.clone(),
+            connected: self.connected.clone(),
             tasks: self.tasks.clone(),
             awaited: tokio::sync::watch::Sender::default(),
             detached: Mutex::default(),
@@ -343,7 +359,8 @@ impl TaskRuntime for DockerRuntime {
             }
             let original = setup.clone();
             let local = project::with_local_paths(&self.projects, setup)?;
-            let setup = &api_sockets::open(&*self.api_sockets, &local)?;
+            let local = api_sockets::open(&*self.api_sockets, &local)?;
+            let setup = &docker_socket::replace(local, self.docker_socket.as_deref());
             let mounts = self.files.mounts(setup)?;
             // Reject an invalid spec before pulling its image.
             container::container(setup, &mounts, None)?;
@@ -434,7 +451,7 @@ impl TaskRuntime for DockerRuntime {
             let address =
                 found.as_ref().map_or(Ok(None), |found| container_state::address_in(found, &network))?;
             if let Some(found) = &found {
-                address::add_missing(found, &network).await;
+                address::add_missing(found, &network, None).await;
             }
             self.names.set_addresses(task, address);
             let Some(found) = found else { return Ok(ObservedTask::Absent) };

@@ -5,20 +5,19 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use model::object::container_networks::{
+    ATTACHMENT_LABEL as ATTACHMENT, NODE_NETWORK_PREFIX, TASK_ID_LABEL as TASK_ID,
+};
 use model::object::{NodeId, TaskId};
 
 use super::{metadata, sandbox};
 use crate::runtime::{ClusterAddress, TaskSetup};
 
 const TASK: &str = "com.docker.swarm.task";
-const TASK_ID: &str = "com.docker.swarm.task.id";
 const TASK_NAME: &str = "com.docker.swarm.task.name";
 const NODE_ID: &str = "com.docker.swarm.node.id";
 const SERVICE_ID: &str = "com.docker.swarm.service.id";
 const SERVICE_NAME: &str = "com.docker.swarm.service.name";
-/// Label of containers that users have started on cluster networks: the ID of the task that represents the container.
-/// These containers do not have the label `TASK_ID`, because the daemon would remove them like its own containers.
-const ATTACHMENT: &str = "swarm.attachment";
 /// Label of containers on cluster networks: their addresses on these networks.
 const ADDRESSES: &str = "swarm.addresses";
 /// Label of a volume with the stack whose sandboxed task has created the volume.
@@ -63,7 +62,7 @@ pub fn cluster_addresses(labels: &HashMap<String, String>) -> Vec<ClusterAddress
 
 /// Returns the name of the engine's network that all containers of this node join if they are on cluster networks.
 pub fn network_name(node: NodeId) -> String {
-    format!("swarm-{node}")
+    format!("{NODE_NETWORK_PREFIX}{node}")
 }
 
 /// Returns the label that marks the network and the volumes of a node: the node ID.

@@ -17,7 +17,7 @@ use model::object::{NodeId, TaskId};
 use model::time::{Clock, Monotonic};
 use system::clock::SystemClock;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tracing::{info, warn};
 
 use super::container_list::list_filtered;
@@ -95,6 +95,15 @@ impl KnownContainers {
         if let Some(waiters) = self.waiters.lock().expect("no holder panics").get(&task) {
             waiters.send_replace(());
         }
+    }
+
+    /// Notifies the waiters of all tasks that represent this container.
+    pub fn wake_container(&self, container: &str) {
+        let containers = self.containers.lock().expect("no holder panics");
+        let tasks =
+            Vec::from_iter(containers.iter().filter(|(_, id)| *id == container).map(|(task, _)| *task));
+        drop(containers);
+        tasks.into_iter().for_each(|task| self.wake(task));
     }
 
     fn wake_all(&self) {
@@ -181,13 +190,17 @@ async fn follow_events(
         + ENGINE_EVENTS_OVERLAP;
     last.last_contact = Some(now);
     let since = Duration::from_nanos(SystemClock.now().0).saturating_sub(missed).as_secs().to_string();
-    let mut filters = names::filter(known.node, None);
+    // There is no filter for labels, because `docker network connect` cannot add them to an existing container.
+    let mut filters = HashMap::<String, Vec<String>>::new();
     filters.insert("type".into(), vec!["container".into()]);
     filters.insert("event".into(), ACTIONS.map(String::from).into());
     let options = EventsOptionsBuilder::default().since(&since).filters(&filters).build();
     let mut events = client.events(Some(options));
     info!(socket = engine.socket(), api = %client.client_version(), "connected to docker engine");
     known.wake_all();
+    // Events must not postpone the survey, because another container can produce them all the time.
+    let mut surveys = interval_at(Instant::now() + ENGINE_SURVEY_PERIOD, ENGINE_SURVEY_PERIOD);
+    surveys.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             event = events.next() => match event {
@@ -195,7 +208,7 @@ async fn follow_events(
                 Some(Err(error)) => return error.into(),
                 None => return EngineCallError::Unavailable("closed the event stream".into()),
             },
-            () = sleep(ENGINE_SURVEY_PERIOD) => match list(engine, known.node, None).await {
+            _ = surveys.tick() => match list(engine, known.node, None).await {
                 Ok(found) => wake_changed(known, &mut last.survey, &found),
                 Err(error) => warn!(%error, "could not list containers"),
             },
@@ -206,6 +219,11 @@ async fn follow_events(
 
 fn handle_event(known: &KnownContainers, event: &EventMessage) {
     let labels = event.actor.as_ref().and_then(|actor| actor.attributes.as_ref());
+    if !labels.is_some_and(names::is_task)
+        && let Some(container) = event.actor.as_ref().and_then(|actor| actor.id.as_deref())
+    {
+        known.wake_container(container);
+    }
     let Some(task) = names::watching_task(labels, known.node) else { return };
     match event.action.as_deref() {
         Some("start" | "die") => _ = known.witnessed().insert(task),

@@ -28,6 +28,7 @@ use tracing::warn;
 pub use self::process::container_processes;
 use self::process::{ContainerProcess, Suspension, starting_processes};
 use self::scripts::BridgeLink;
+use super::connected::ConnectedContainer;
 use super::engine::{EngineCallKind, EngineClient};
 use super::names;
 use crate::machine::nft;
@@ -53,9 +54,20 @@ pub struct ContainerAddresses {
     /// Address of the node on the bridge.
     gateway: Ipv4Addr,
     may_reach_metadata: bool,
-    /// `true` for a task that gets its names from the node. A user's container keeps the engine's DNS server, because it
-    /// can join networks of the engine at any time.
-    has_direct_dns: bool,
+    dns: DnsPath,
+    /// `true` if the addresses can change while the container runs.
+    is_connected: bool,
+}
+
+/// The servers that receive the DNS queries of a container.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DnsPath {
+    /// For tasks.
+    Node,
+    /// For containers that users create on cluster networks. They can join networks of the engine at any time.
+    EngineThenNode,
+    /// For containers that users connect later. Their DNS servers cannot be changed, so the engine does not know the node.
+    NodeThenEngine,
 }
 
 impl ContainerAddresses {
@@ -64,14 +76,21 @@ impl ContainerAddresses {
         let IpAddr::V4(gateway) = gateway else { return None };
         let labels = found.config.as_ref()?.labels.as_ref()?;
         let nameservers = found.host_config.as_ref().and_then(|host| host.dns.as_deref());
+        let asks_node = names::is_task(labels) && nameservers.unwrap_or_default() == [gateway.to_string()];
         Some(Self {
             container: found.id.clone()?,
             addresses: names::cluster_addresses(labels),
             gateway,
             may_reach_metadata: names::may_reach_metadata(labels),
-            has_direct_dns: names::is_task(labels)
-                && nameservers.unwrap_or_default() == [gateway.to_string()],
+            dns: if asks_node { DnsPath::Node } else { DnsPath::EngineThenNode },
+            is_connected: false,
         })
+    }
+
+    /// Uses the addresses of `docker network connect` instead of those in the labels of the container.
+    pub fn of_connected(self, ConnectedContainer { addresses, relays_dns, .. }: ConnectedContainer) -> Self {
+        let dns = if relays_dns { DnsPath::NodeThenEngine } else { DnsPath::EngineThenNode };
+        Self { addresses, dns, is_connected: true, ..self }
     }
 
     /// Runs `start`, which starts the container, and adds the addresses before the container's first command. `register`
@@ -129,16 +148,28 @@ impl ContainerAddresses {
                     "could not restrict container to its own address"
                 );
             }
-            let Some(first) = self.addresses.first() else { return Ok(()) };
+            if link.has_exactly(&self.addresses) {
+                return Ok(());
+            }
             // The rules come first, because the node ignores packets from cluster addresses.
-            let rules = scripts::rules(&link, &self.addresses, nft::late_responses().await);
+            let mut rules = scripts::rules(&link, &self.addresses, nft::late_responses().await);
+            if self.dns == DnsPath::NodeThenEngine && !self.addresses.is_empty() {
+                let ports = process.engine_dns_ports().context("the engine's DNS server does not listen")?;
+                let setting = format!("echo 1 >/proc/sys/net/ipv4/conf/{}/route_localnet", link.interface);
+                process.run(&["sh", "-c", &setting], "").await?;
+                rules += &scripts::dns_relay_rules(&link, ports);
+            }
             process.run(&["nft", "-f", "-"], &rules).await?;
             let mut commands = scripts::commands(&link, &self.addresses);
-            commands.extend(self.has_direct_dns.then(|| scripts::direct_dns_command(&link)));
+            let asks_node_first = self.dns != DnsPath::EngineThenNode;
+            commands.extend(asks_node_first.then(|| scripts::direct_dns_command(&link)));
             process.run(&["ip", "-batch", "-"], &commands).await?;
             // Retry until the address in the hosts file is replaced, because the engine may still be writing that file.
+            let old = link.outdated(&self.addresses).next().unwrap_or(link.address);
+            let new = self.addresses.first().map_or(link.address, |first| first.address);
+            let path = if self.is_connected { HostsPath::Keep } else { HostsPath::Detach };
             let replace = async {
-                while !replace_host_address(hosts, link.address, first.address, HostsPath::Detach)? {
+                while !replace_host_address(hosts, old, new, path)? {
                     tokio::time::sleep(START_POLL_PERIOD).await;
                 }
                 Ok(())
@@ -159,13 +190,20 @@ impl ContainerAddresses {
 
 /// Adds the cluster addresses to a running container in the engine's network `network`, unless it has them. Also
 /// restricts the container to its own address, which fails during the start if its control group has an unusual parent.
-pub async fn add_missing(found: &ContainerInspectResponse, network: &str) {
+pub async fn add_missing(
+    found: &ContainerInspectResponse,
+    network: &str,
+    connected: Option<ConnectedContainer>,
+) {
     let missing = || {
         let link = found.network_settings.as_ref()?.networks.as_ref()?.get(network)?;
-        let wanted = ContainerAddresses::of(found, link.gateway.as_ref()?.parse().ok()?)?;
+        let mut wanted = ContainerAddresses::of(found, link.gateway.as_ref()?.parse().ok()?)?;
+        if let Some(record) = connected {
+            wanted = wanted.of_connected(record);
+        }
         let processes = container_processes(&wanted.container, found.state.as_ref()?.pid);
         let process = ContainerProcess::find(processes, wanted.gateway)?;
-        (!process.has_cluster_routes).then_some((wanted, process))
+        (wanted.is_connected || !process.has_cluster_routes).then_some((wanted, process))
     };
     if let Some((wanted, process)) = missing() {
         wanted.add(&process, Path::new(found.hosts_path.as_deref().unwrap_or_default()), drop).await;

@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Mutex;
 
+use model::object::container_networks::ENGINE_DNS;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
@@ -108,14 +110,33 @@ impl ContainerProcess {
     pub fn find(processes: Vec<i32>, gateway: Ipv4Addr) -> Option<Self> {
         // The first processes in the control group still use the network of the node.
         processes.into_iter().find_map(|pid| {
-            let routes = read(format!("/proc/{pid}/net/route"));
-            let destinations = destinations_behind(&routes, gateway);
-            if !destinations.contains(&Ipv4Addr::UNSPECIFIED) {
+            let routes = kernel_routes(&read(format!("/proc/{pid}/net/route")));
+            let has_default = routes.iter().any(|route| route.mask.is_unspecified());
+            let has_link =
+                routes.iter().any(|route| route.next_hop.is_unspecified() && route.leads_to(gateway));
+            if !has_default || !has_link {
                 return None;
             }
             let namespace = File::open(format!("/proc/{pid}/ns/net")).ok()?;
-            Some(Self { pid, namespace, has_cluster_routes: destinations.len() > 1 })
+            let is_of_node =
+                namespace.metadata().ok()?.ino() == fs::metadata("/proc/self/ns/net").ok()?.ino();
+            let has_cluster_routes =
+                routes.iter().any(|route| route.next_hop == gateway && !route.mask.is_unspecified());
+            (!is_of_node).then_some(Self { pid, namespace, has_cluster_routes })
         })
+    }
+
+    /// Returns the UDP and the TCP port on which the engine's DNS server listens in the container.
+    pub fn engine_dns_ports(&self) -> Option<[u16; 2]> {
+        let address = format!(" {:08X}:", u32::from_ne_bytes(ENGINE_DNS.octets()));
+        let port = |protocol: &str| {
+            let sockets = read(format!("/proc/{}/net/{protocol}", self.pid));
+            let listening = sockets.lines().filter(|line| line.contains(" 00000000:0000 "));
+            listening
+                .filter_map(|line| u16::from_str_radix(line.split_once(&address)?.1.get(..4)?, 16).ok())
+                .next()
+        };
+        Some([port("udp")?, port("tcp")?])
     }
 
     /// Runs a program of the node in the container's network namespace. The program continues if this future is
@@ -126,14 +147,27 @@ impl ContainerProcess {
     }
 }
 
-/// Returns the destinations of the routes through `gateway`. `routes` is the text of `/proc/<pid>/net/route`.
-fn destinations_behind(routes: &str, gateway: Ipv4Addr) -> Vec<Ipv4Addr> {
-    let address = |hex: &str| Some(Ipv4Addr::from(u32::from_str_radix(hex, 16).ok()?.to_ne_bytes()));
-    let destination = |line: &str| {
-        let mut columns = line.split_whitespace().skip(1).map(address);
-        let destination = columns.next()??;
-        let through = columns.next()??;
-        (through == gateway).then_some(destination)
+struct KernelRoute {
+    destination: Ipv4Addr,
+    mask: Ipv4Addr,
+    /// Unspecified if the destination is on the link.
+    next_hop: Ipv4Addr,
+}
+
+impl KernelRoute {
+    fn leads_to(&self, address: Ipv4Addr) -> bool {
+        address & self.mask == self.destination
+    }
+}
+
+/// Parses the text of `/proc/<pid>/net/route`.
+fn kernel_routes(routes: &str) -> Vec<KernelRoute> {
+    let route = |line: &str| {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let address = |index: usize| {
+            Some(Ipv4Addr::from(u32::from_str_radix(columns.get(index)?, 16).ok()?.to_ne_bytes()))
+        };
+        Some(KernelRoute { destination: address(1)?, next_hop: address(2)?, mask: address(7)? })
     };
-    routes.lines().filter_map(destination).collect()
+    routes.lines().filter_map(route).collect()
 }

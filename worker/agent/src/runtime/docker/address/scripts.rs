@@ -3,17 +3,17 @@
 //! Pure. Both apply inside the container's network namespace. Isolation does not depend on them: the node identifies a
 //! container by its bridge address, whatever the container does in its namespace.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use model::object::Cidr;
+use model::object::container_networks::ENGINE_DNS;
 use serde::Deserialize;
 use traffic::caller;
+use traffic::dns::ENGINE_RELAY_PORT;
 
 use crate::machine::nft;
 use crate::runtime::ClusterAddress;
-
-/// Address of the engine's DNS server in a container.
-const ENGINE_DNS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// The connection of a container to the node's bridge, as the engine has configured it.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,6 +22,10 @@ pub struct BridgeLink {
     pub interface: String,
     prefix_length: u8,
     gateway: Ipv4Addr,
+    /// `false` if the default route leads through another network of the engine.
+    is_default: bool,
+    /// Cluster addresses that the container already has.
+    pub added: Vec<Ipv4Addr>,
 }
 
 /// A route in the output of `ip -json route`.
@@ -38,35 +42,57 @@ impl BridgeLink {
     /// `gateway`, so that the network of the node itself is never changed.
     pub fn parse(routes: &str, gateway: Ipv4Addr) -> Option<Self> {
         let routes: Vec<ListedRoute> = serde_json::from_str(routes).ok()?;
-        routes.iter().find(|route| route.dst == "default" && route.gateway == Some(gateway))?;
+        let through_node = || routes.iter().filter(|route| route.gateway == Some(gateway));
+        let is_default = through_node().any(|route| route.dst == "default");
+        let added = BTreeSet::from_iter(through_node().filter_map(|route| route.prefsrc));
         routes.into_iter().filter(|route| route.gateway.is_none()).find_map(|route| {
             let subnet = route.dst.parse::<Cidr>().ok().filter(|subnet| subnet.contains(gateway.into()))?;
             // Validate the interface name: a container with `NET_ADMIN` can choose it, and it becomes part of scripts
             // that root runs.
             let interface = route.dev.filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric()))?;
-            Some(Self { address: route.prefsrc?, interface, prefix_length: subnet.length(), gateway })
+            let address = route.prefsrc.filter(|own| *own != gateway && subnet.contains((*own).into()))?;
+            let added = added.iter().copied().filter(|other| *other != address).collect();
+            Some(Self { address, interface, prefix_length: subnet.length(), gateway, is_default, added })
         })
+    }
+
+    /// Returns the addresses of networks that the container has left.
+    pub fn outdated(&self, wanted: &[ClusterAddress]) -> impl Iterator<Item = Ipv4Addr> {
+        self.added.iter().copied().filter(|added| wanted.iter().all(|own| own.address != *added))
+    }
+
+    pub fn has_exactly(&self, wanted: &[ClusterAddress]) -> bool {
+        self.added.len() == wanted.len() && self.outdated(wanted).next().is_none()
     }
 }
 
-/// Returns the commands that add the addresses, and make them the source of the container's connections.
+/// Returns the commands that add the addresses, make them the source of the container's connections, and remove earlier ones.
 pub fn commands(link: &BridgeLink, addresses: &[ClusterAddress]) -> String {
-    let BridgeLink { address: bridge, interface, prefix_length, gateway } = link;
+    let BridgeLink { address: bridge, interface, prefix_length, gateway, is_default, .. } = link;
     let mut lines = Vec::new();
     for ClusterAddress { address, subnets } in addresses {
         let length =
             subnets.iter().find(|subnet| subnet.contains((*address).into())).map_or(32, Cidr::length);
         lines.push(format!("address replace {address}/{length} dev {interface} noprefixroute"));
     }
-    if let Some(ClusterAddress { address: first, .. }) = addresses.first() {
-        // A UDP socket without an address responds from the source of the route. This must be the address to which
-        // `rules` has translated the request.
-        lines.push(format!("route replace {gateway} dev {interface} src {first}"));
-        lines.push(format!("route replace default via {gateway} dev {interface} src {first}"));
+    // A UDP socket without an address responds from the source of the route. This must be the address to which
+    // `rules` has translated the request.
+    let source = addresses.first().map_or(*bridge, |first| first.address);
+    lines.push(format!("route replace {gateway} dev {interface} src {source}"));
+    if *is_default {
+        lines.push(format!("route replace default via {gateway} dev {interface} src {source}"));
     }
-    // Many programs use the first address of the interface, so move the bridge address to the end.
-    lines.push(format!("address delete {bridge}/{prefix_length} dev {interface}"));
-    lines.push(format!("address add {bridge}/{prefix_length} broadcast + dev {interface}"));
+    // The kernel also removes the routes of an address.
+    lines.extend(
+        link.outdated(addresses).map(|address| format!("address flush dev {interface} to {address}")),
+    );
+    if !addresses.is_empty() {
+        // Many programs use the first address of the interface, so move the bridge address to the end.
+        lines.push(format!("address delete {bridge}/{prefix_length} dev {interface}"));
+        lines.push(format!("address add {bridge}/{prefix_length} broadcast + dev {interface}"));
+        // The default route changes when a user connects the container to another network of the engine.
+        lines.push(format!("route replace {} via {gateway} dev {interface} src {source}", caller::ALIASES));
+    }
     for (subnet, _, address) in subnets(addresses) {
         lines.push(format!("route replace {subnet} via {gateway} dev {interface} src {address}"));
     }
@@ -81,10 +107,29 @@ pub fn direct_dns_command(link: &BridgeLink) -> String {
     format!("route replace local {ENGINE_DNS} dev lo table local src {}\n", link.address)
 }
 
+/// Returns a chain for the table of `rules` that passes the node's DNS queries to the engine's server, which has these ports.
+pub fn dns_relay_rules(link: &BridgeLink, [udp, tcp]: [u16; 2]) -> String {
+    let BridgeLink { address, gateway, .. } = link;
+    let of_node = format!("ip saddr {gateway} ip daddr {address}");
+    format!(
+        "table ip swarm {{
+chain to_engine_dns {{ type nat hook prerouting priority -95;
+{of_node} udp dport {ENGINE_RELAY_PORT} dnat to {ENGINE_DNS}:{udp}
+{of_node} tcp dport {ENGINE_RELAY_PORT} dnat to {ENGINE_DNS}:{tcp}
+}}
+}}
+"
+    )
+}
+
 /// Returns the rules that translate between the cluster addresses and the addresses that the node uses. `late_responses` is
 /// the result of `nft::late_responses`.
 pub fn rules(link: &BridgeLink, addresses: &[ClusterAddress], late_responses: Option<&str>) -> String {
     let BridgeLink { address: bridge, interface, gateway, .. } = link;
+    let delete = nft::delete_table("ip", "swarm");
+    if addresses.is_empty() {
+        return delete;
+    }
     // Translates the destination to `address` if a socket listens there. `socket` only searches for the destination of
     // the packet, so the rule sets it first. A later rule restores the destination.
     let try_address = |address: Ipv4Addr| {
@@ -114,7 +159,6 @@ pub fn rules(link: &BridgeLink, addresses: &[ClusterAddress], late_responses: Op
         format!("{definition}\n{}{}", chain("prerouting"), chain("output"))
     });
     let own = addresses.iter().map(|own| own.address.to_string()).collect::<Vec<_>>().join(", ");
-    let delete = nft::delete_table("ip", "swarm");
     format!(
         r#"{delete}table ip swarm {{
 {timeouts}chain to_listener {{ type nat hook prerouting priority -90;
@@ -159,6 +203,7 @@ mod tests {
         #[rustfmt::skip]
         let cases = [ // default gateway, interface, own address, whether the routes are accepted
             ("172.18.0.1",  "eth0",    "172.18.0.2", true),
+            ("172.19.0.1",  "eth1",    "172.18.0.2", true), // also on another network of the engine
             ("192.168.1.1", "sw0",     "172.18.0.1", false), // the node
             ("172.18.0.1",  "a;flush", "172.18.0.2", false),
         ];
@@ -168,7 +213,10 @@ mod tests {
                 { "dst": "172.18.0.0/16", "dev": interface, "prefsrc": own },
             ]);
             let address = own.parse().unwrap();
-            let link = BridgeLink { address, interface: interface.into(), prefix_length: 16, gateway };
+            let is_default = default == "172.18.0.1";
+            let interface = interface.into();
+            let link =
+                BridgeLink { address, interface, prefix_length: 16, gateway, is_default, added: Vec::new() };
             assert_eq!(
                 BridgeLink::parse(&routes.to_string(), gateway),
                 is_accepted.then_some(link),

@@ -212,7 +212,7 @@ fn networks_are_converted_to_network_mode() {
     let of_cluster = [1, 2].map(|id| model::object::NetworkId(id).to_string());
     let [one, two] = of_cluster.each_ref().map(String::as_str);
     for names in [&[one][..], &[one, two]] {
-        let mode = format!("swarm-{}", NodeId(3));
+        let mode = format!("zz-swarm-{}", NodeId(3));
         assert_eq!(sent(&networks(names))["HostConfig"]["NetworkMode"], mode, "{names:?}");
     }
     for other in ["host", "none", "bridge", "mine"] {

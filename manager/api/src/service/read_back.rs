@@ -1,0 +1,100 @@
+//! Lets Docker's clients write back a spec that they have read, without changing it. Pure.
+//!
+//! Swarm stores which settings a user has omitted, because it selects some of them itself, such as the order of updates. Docker
+//! returns its defaults instead, and clients such as Terraform's provider crash without them.
+
+use model::engine_api::convert::ISOLATION_DEFAULT;
+use model::limits::STOP_GRACE_DEFAULT;
+use model::object::ServiceSpec;
+use model::object::lifecycle::{
+    FailureAction, RESTART_DELAY_DEFAULT, RestartCondition, UPDATE_MONITOR_DEFAULT, UpdateConfig, UpdateOrder,
+};
+
+/// Removes the defaults that a client has read and sent back. A setting stays if `current` contains it, or if its value differs.
+pub(super) fn keep_omitted(next: &mut ServiceSpec, current: &ServiceSpec, order: UpdateOrder) {
+    omit(&mut next.endpoint, &current.endpoint, Default::default());
+    let container = &current.task.container;
+    omit(&mut next.task.container.stop_grace_period, &container.stop_grace_period, STOP_GRACE_DEFAULT);
+    omit(&mut next.task.container.dns, &container.dns, Default::default());
+    if [&next.task.container.isolation, &container.isolation]
+        .iter()
+        .all(|word| ["", ISOLATION_DEFAULT].contains(&word.as_str()))
+    {
+        next.task.container.isolation.clone_from(&container.isolation);
+    }
+    // Only `insertDefaults` returns a delay that the spec omits. A client that sends an empty policy must read it back.
+    let is_inserted = next.task.restart.as_ref().is_some_and(|restart| restart.delay.is_some());
+    if let Some(restart) = &mut next.task.restart {
+        let current = current.task.restart.clone().unwrap_or_default();
+        omit(&mut restart.condition, &current.condition, RestartCondition::Any);
+        omit(&mut restart.delay, &current.delay, RESTART_DELAY_DEFAULT);
+        omit(&mut restart.attempts_max, &current.attempts_max, 0);
+    }
+    if is_inserted {
+        omit(&mut next.task.restart, &current.task.restart, Default::default());
+    }
+    keep_omitted_of_update(&mut next.update, &current.update, order);
+    keep_omitted_of_update(&mut next.rollback, &current.rollback, order);
+}
+
+fn keep_omitted_of_update(
+    next: &mut Option<UpdateConfig>,
+    current: &Option<UpdateConfig>,
+    order: UpdateOrder,
+) {
+    let is_inserted = next.as_ref().is_some_and(|config| config.monitor.is_some());
+    if let Some(config) = next {
+        let current = current.clone().unwrap_or_default();
+        omit(&mut config.failure_action, &current.failure_action, FailureAction::Pause);
+        omit(&mut config.monitor, &current.monitor, UPDATE_MONITOR_DEFAULT);
+        omit(&mut config.order, &current.order, order);
+    }
+    if is_inserted {
+        omit(next, current, UpdateConfig::when_absent());
+    }
+}
+
+fn omit<T: PartialEq>(next: &mut Option<T>, current: &Option<T>, shown: T) {
+    next.take_if(|value| current.is_none() && *value == shown);
+}
+
+#[cfg(test)]
+mod tests {
+    use model::engine_api::convert::{
+        complete_settings, insert_defaults, service_spec_from_api, service_spec_to_api,
+    };
+    use serde_json::json;
+
+    use super::*;
+
+    const ORDER: UpdateOrder = UpdateOrder::StartFirst;
+
+    #[test]
+    fn a_spec_that_is_written_back_is_unchanged() {
+        let specs = [
+            json!({"TaskTemplate": {"ContainerSpec": {}}}),
+            json!({"TaskTemplate": {"ContainerSpec": {}, "RestartPolicy": {}}, "UpdateConfig": {"Parallelism": 2}}),
+            json!({"TaskTemplate": {"ContainerSpec": {}}, "RollbackConfig": {"Order": "start-first"}}),
+        ];
+        for (spec, with_defaults) in specs.iter().flat_map(|spec| [(spec, false), (spec, true)]) {
+            let stored = service_spec_from_api(serde_json::from_value(spec.clone()).unwrap()).unwrap();
+            let mut shown = service_spec_to_api(&stored);
+            complete_settings(&mut shown, || ORDER);
+            if with_defaults {
+                insert_defaults(&mut shown, ORDER);
+            }
+            let mut written = service_spec_from_api(shown).unwrap();
+            keep_omitted(&mut written, &stored, ORDER);
+            assert_eq!(written, stored, "{spec} {with_defaults}");
+        }
+    }
+
+    #[test]
+    fn another_order_is_a_setting() {
+        let update =
+            Some(UpdateConfig { order: Some(UpdateOrder::StopFirst), ..UpdateConfig::when_absent() });
+        let mut next = ServiceSpec { update: update.clone(), ..ServiceSpec::default() };
+        keep_omitted(&mut next, &ServiceSpec::default(), ORDER);
+        assert_eq!(next.update, update);
+    }
+}
