@@ -53,6 +53,8 @@ finish_step() {
 }
 
 fail() {
+  # The output of a failed test can be far from the end of a long log.
+  grep -ah -A 8 ' panicked at ' "$logs/$1" | cut -c 1-200 | tail -n 40 || true
   printf '\n=== FAILED: %s, after %d s (%d s in all)\n' "$1" $((SECONDS - $2)) "$SECONDS"
   exit 1
 }

@@ -7,6 +7,7 @@ mod hostile;
 mod identity;
 mod leases;
 mod postgres;
+mod restores;
 mod s3_server;
 mod setup;
 

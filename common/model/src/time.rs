@@ -76,6 +76,26 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     is_short.then(|| humantime::parse_duration(text).ok()).flatten()
 }
 
+/// Returns a duration in Docker's words, such as `5 seconds`, `About an hour` or `3 months`.
+pub fn duration_in_words(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let minutes = seconds / 60;
+    let hours = (seconds + 1_800) / 3_600;
+    match () {
+        () if seconds < 1 => "Less than a second".into(),
+        () if seconds == 1 => "1 second".into(),
+        () if seconds < 60 => format!("{seconds} seconds"),
+        () if minutes == 1 => "About a minute".into(),
+        () if minutes < 60 => format!("{minutes} minutes"),
+        () if hours == 1 => "About an hour".into(),
+        () if hours < 48 => format!("{hours} hours"),
+        () if hours < 24 * 7 * 2 => format!("{} days", hours / 24),
+        () if hours < 24 * 30 * 2 => format!("{} weeks", hours / 24 / 7),
+        () if hours < 24 * 365 * 2 => format!("{} months", hours / 24 / 30),
+        () => format!("{} years", seconds / 3_600 / 24 / 365),
+    }
+}
+
 /// A source of the current time.
 pub trait Clock: Send + Sync + 'static {
     /// Returns the wall clock time. It can jump, so it is only displayed or compared across nodes, never used to

@@ -206,8 +206,8 @@ routes! {
     POST   "swarm/x/volumes/backup"        Operator Always   Request volume::backups::start;
     GET    "swarm/x/volumes/backups"       Operator Rejected Request volume::backups::list;
     GET    "swarm/x/volumes/backups/file"  Admin    Always   Stream  volume::backups::download;
-    POST   "swarm/x/volumes/restore/prepare" Admin  Always   Request volume::backups::prepare_restore;
-    POST   "swarm/x/volumes/restore"       Admin    Always   Request volume::backups::restore;
+    POST   "swarm/x/volumes/restore/prepare" Admin  Always   Request volume::restore::prepare;
+    POST   "swarm/x/volumes/restore"       Admin    Always   Request volume::restore::start;
     GET    "swarm/x/volumes/targets"       Operator Rejected Request volume::targets::list;
     POST   "swarm/x/volumes/targets"       Admin    Always   Request volume::targets::create;
     DELETE "swarm/x/volumes/targets/*"     Admin    Always   Request volume::targets::remove;

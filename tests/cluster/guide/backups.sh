@@ -51,3 +51,17 @@ grep first "$data/app.ini"
 block 'age -d' "s,BACKUP.files.age,$HOME/backups/$files,; s,BACKUP.dump.age,$HOME/backups/$dump,; s/sudo //"
 grep first shop_data/app.ini
 grep first shop.dump
+
+swarm stack rm
+eventually swarm volume rm shop_data
+sed -i 's/node.hostname==node1/node.hostname!=node3/' compose.yaml
+swarm node update --availability pause node1
+eventually prints 'no task uses' swarm volume restore shop_data --key-file backup.key
+swarm stack deploy -q
+swarm node update --availability active node1
+echo fourth >"$(folder_of 2 shop_data)/app.ini"
+swarm volume backup -q shop_data
+on 2 ip link set eth0 down
+eventually prints 'node2 +Down' swarm node ls
+block '--node-is-off'
+grep fourth "$data/app.ini"

@@ -16,7 +16,7 @@ use super::s3_server::{ACCESS_KEY, SECRET_KEY, TestS3Server};
 use super::setup::{VolumeCluster, shell};
 use super::{LATER, running};
 
-const IDLE: &str = "trap exit INT; while :; do sleep 0.1; done";
+pub const IDLE: &str = "trap exit INT; while :; do sleep 0.1; done";
 
 #[tokio::test]
 async fn files_and_dumps_are_restored_from_a_folder_unless_they_are_incomplete() {
@@ -28,7 +28,7 @@ async fn files_and_dumps_are_restored_from_a_folder_unless_they_are_incomplete()
         .create_service(&test.service(IDLE, vec![log]).with("Labels", labels))
         .await
         .unwrap();
-    let (node, task) = (test.node_of_task().await, running(&test.cluster).await);
+    let node = test.node_of_task().await;
     test.wait_for_copy("the record of the volume", |_| true).await;
     let (target, key) = test.add_folder_target(test.other_worker(node)).await;
     let [rows, journal] = ["data", "log"].map(|volume| test.folder(node, volume).join("rows"));
@@ -43,11 +43,11 @@ async fn files_and_dumps_are_restored_from_a_folder_unless_they_are_incomplete()
     let dump = target.join(&test.backups().await[0]);
     assert_eq!(shell(&format!("age -d -i {key} {} | zstd -d", dump.display())).await, "start\nfirst");
     let kept = kept_volume(&test.swarm(&format!("volume restore data --key-file {key}"), true).await);
-    assert!(
-        test.folder(node, &kept).join("rows").exists() && !test.folder(node, &kept).join("imported").exists()
-    );
+    assert!(test.folder(node, &kept).join("rows").exists() && !rows.exists());
     assert_eq!(fs::read_to_string(rows.with_file_name("imported")).unwrap(), "start\nfirst");
 
+    write("first");
+    let task = running(&test.cluster).await;
     test.swarm("volume backup data --mode pause", true).await;
     let name = test.backups().await.into_iter().find(|name| name.ends_with(".files.age")).unwrap();
     let (file, restore) = (target.join(&name), format!("volume restore data {name} --key-file {key}"));

@@ -137,7 +137,7 @@ async fn postgres_is_restored_without_swarm_and_passes_amcheck() {
     .await;
 }
 
-/// Uses the commands of the guide, while another client is connected.
+/// Uses the commands of the guide, while another client is connected, and after a migration that depends on the saved table.
 #[tokio::test]
 #[ignore = "long"]
 async fn postgres_is_restored_from_its_dump() {
@@ -146,8 +146,7 @@ async fn postgres_is_restored_from_its_dump() {
     let folder = "$(ls -d /usr/lib/postgresql/*/bin | tail -1)";
     let labels = json!({
         "swarm.backup.command": format!("{folder}/pg_dump -h /shared -U postgres -Fc postgres"),
-        "swarm.restore.command":
-            format!("{folder}/pg_restore -h /shared -U postgres -d postgres --clean --if-exists --single-transaction"),
+        "swarm.restore.command": format!("{folder}/pg_restore -h /shared -U postgres -d postgres --single-transaction"),
     });
     test.cluster.client(0).create_service(&postgres(&test).with("Labels", labels)).await.unwrap();
     let (_, key) = test.add_folder_target(test.node_of_task().await).await;
@@ -160,8 +159,11 @@ async fn postgres_is_restored_from_its_dump() {
         async || sql(&test, "select count(*), md5(string_agg(md5, '' order by n)) from rows").await.unwrap();
     let saved = summary().await;
     test.swarm("volume backup data", true).await;
-    sql(&test, "delete from rows where n > 10").await.unwrap();
+    let migration = "delete from rows where n > 10; alter table rows add unique (n); create table items (n int references rows (n))";
+    sql(&test, migration).await.unwrap();
     test.swarm(&format!("volume restore data --key-file {key}"), true).await;
+    wait_until("the database responds", LATER, async || sql(&test, "select").await).await.unwrap();
+    assert!(sql(&test, "table items").await.is_err());
     assert_eq!(summary().await, saved);
 }
 
@@ -210,7 +212,7 @@ fn postgres(test: &VolumeCluster) -> TestSpec {
     let folders = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
     let mounts =
         folders.map(|path| json!({ "Type": "bind", "Source": path, "Target": path, "ReadOnly": true }));
-    let script = "echo db:x:70:70::/:/bin/sh >/etc/passwd; chown 70 /data; cd $(ls -d /usr/lib/postgresql/*/bin | tail -1)
+    let script = "echo db:x:70:70::/:/bin/sh >/etc/passwd; chown 70 /data; chmod 777 /shared; cd $(ls -d /usr/lib/postgresql/*/bin | tail -1)
         user='/usr/bin/setpriv --reuid 70 --regid 70 --clear-groups'
         [ -e /data/db ] || $user ./initdb -D /data/db -U postgres -A trust --locale=C
         echo host all all all trust >>/data/db/pg_hba.conf

@@ -1,29 +1,9 @@
 //! Formats values for lists: durations and ages in words, names of tasks, labels on one line.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use model::time::Timestamp;
-
-/// Returns a duration in Docker's words, such as `5 seconds`, `About an hour` or `3 months`.
-pub fn duration(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let minutes = seconds / 60;
-    let hours = (seconds + 1_800) / 3_600;
-    match () {
-        () if seconds < 1 => "Less than a second".into(),
-        () if seconds == 1 => "1 second".into(),
-        () if seconds < 60 => format!("{seconds} seconds"),
-        () if minutes == 1 => "About a minute".into(),
-        () if minutes < 60 => format!("{minutes} minutes"),
-        () if hours == 1 => "About an hour".into(),
-        () if hours < 48 => format!("{hours} hours"),
-        () if hours < 24 * 7 * 2 => format!("{} days", hours / 24),
-        () if hours < 24 * 30 * 2 => format!("{} weeks", hours / 24 / 7),
-        () if hours < 24 * 365 * 2 => format!("{} months", hours / 24 / 30),
-        () => format!("{} years", seconds / 3_600 / 24 / 365),
-    }
-}
+pub use model::time::duration_in_words as duration;
 
 /// Changes the first letter to upper case: `ready` becomes `Ready`.
 pub fn title(word: &str) -> String {
@@ -58,6 +38,8 @@ pub fn task_name(service: &str, is_replicated_job: bool, slot: u64, node: &str) 
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

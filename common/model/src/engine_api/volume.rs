@@ -79,6 +79,8 @@ document! {
         pub blocked: bool,
         /// For a restore: the outdated volumes that keep the previous content.
         pub kept: Vec<String>,
+        /// After a restore: the tasks that also need other data of a lost node, with the reason.
+        pub waiting: Vec<String>,
     }
 
     /// Body of all requests `POST /swarm/x/volumes/…`.
@@ -92,7 +94,7 @@ document! {
         pub node: String,
         /// Name or ID of the target node of a move or a clone.
         pub to: String,
-        /// Confirms that no task runs any more on the node whose copy a recovery replaces.
+        /// Confirms that no task runs any more on the node whose copy a recovery or a restore replaces.
         pub node_is_off: bool,
         /// Name of a clone.
         pub new_name: String,

@@ -18,7 +18,7 @@ pub struct VolumeJob {
     /// The copies that the job reads or restores, sorted by name. All of them are on the same node.
     pub copies: Vec<VolumeCopyId>,
     pub kind: VolumeJobKind,
-    /// The node that receives the volumes. For a backup or a restore, the node that stores them.
+    /// The node that receives the volumes. For a backup, the node that stores them.
     pub target: NodeId,
     pub phase: VolumeJobPhase,
     /// Time at which the phase began.
@@ -118,7 +118,7 @@ pub enum VolumeJobPhase {
     Stopping,
     /// No task uses the volumes, and the last changes are copied.
     Stopped,
-    /// A backup is compressed and uploaded, or a command reads a restored backup. Tasks can run.
+    /// A backup is compressed and uploaded, or a dump is imported. Tasks can run. An import precedes `Stopping`.
     Finishing,
     Done,
     Failed {

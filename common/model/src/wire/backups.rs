@@ -25,8 +25,8 @@ pub enum BackupOrder {
     Create { backup: String, public_key: String, mode: BackupMode, command: Option<TaskCommand> },
     /// Report the `Key` for `RestoreJob::sealed_key`.
     Key,
-    /// Receive a backup, check all of it, and report `Ready`. After `Proceed`, replace the content of the volumes, or pass
-    /// the backup to the command. With a command, report `Kept` before `Ready` if the volumes could be copied.
+    /// Receive a backup, check all of it, and report `Ready`. After `Proceed`, replace the content of the volumes. With a
+    /// command, `Proceed` first starts the command, and a second `Ready` follows when its task has written the new content.
     Restore { job: RestoreJob, volumes: Vec<RestoredVolume>, command: Option<TaskCommand> },
     /// Access the folder of a target.
     Folder { path: String, action: FolderAction },
@@ -39,6 +39,10 @@ pub struct RestoredVolume {
     pub kept_as: Option<String>,
     /// The stamp (identity and generation) that the volume gets when its files are restored.
     pub stamp: DataStamp,
+    /// The sandboxed stack whose tasks may mount the volume, if the restore creates it.
+    pub owner: Option<String>,
+    /// For a dump: the path at which the task of the command writes the new content.
+    pub imported_at: Option<String>,
 }
 
 /// A shell command for the container of a task.

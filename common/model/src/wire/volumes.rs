@@ -111,8 +111,6 @@ pub enum VolumeReport {
     },
     /// The last output of a command that has failed. `Failed` follows.
     Output(String),
-    /// The volumes were copied before a restore command changes them.
-    Kept,
 }
 
 /// First message of a transfer. The target responds with the `BaseRecord`s of all volumes. Each pass then contains the

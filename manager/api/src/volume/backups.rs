@@ -1,37 +1,28 @@
-//! Lists, sends and starts backups, and starts restores. The leader carries them out (`manager/effects/src/volume_jobs`).
-//!
-//! Only admins restore, because the backup can come from any volume, and can replace the data of any service.
+//! Lists, sends and starts backups. The leader carries them out (`manager/effects/src/volume_jobs`).
 
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use control::volumes::{self, JobRequest, backup, restore};
+use control::volumes::{self, JobRequest, backup};
 use model::engine_api::volume::{StoredBackup, VolumeRequest};
 use model::object::backup_name::BackupName;
 use model::object::volume::is_volume_name;
-use model::object::volume_job::{RestoreJob, VolumeJobKind};
+use model::object::volume_job::VolumeJobKind;
 use model::object::{LocalData, UnknownWord, VolumeCopy, VolumeJobId};
 use model::policy::backup::DEFAULT_TARGET;
 use model::random::SystemRandom;
-use model::wire::backups::{BACKUP_CHUNK_BYTES, BackupOrder};
-use model::wire::volumes::{VolumeOrder, VolumeReport};
+use model::wire::backups::BACKUP_CHUNK_BYTES;
 use store::Tables;
-use system::backup::age_key::AGE_HEADER_BYTES_MAX;
 use tracing::warn;
-use volume_io::{BACKUP_PART_BYTES, BackupStorage, BackupStorageError, NodeOrder};
-use zeroize::Zeroizing;
+use volume_io::{BACKUP_PART_BYTES, BackupStorage, BackupStorageError};
 
-use super::inspect::NodeFindings;
 use super::targets::in_time;
-use super::{jobs, new_copy, select_copy};
+use super::{jobs, select_copy};
 use crate::context::{ApiCall, ApiContext, change};
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
 use crate::http::response::{self, ApiResult};
-use crate::lookup;
 
 pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: VolumeRequest = call.json(context).await?;
@@ -119,102 +110,7 @@ pub(crate) async fn download(context: &ApiContext, call: ApiCall) -> ApiResult {
     Ok(response)
 }
 
-/// Selects the backup to restore, and returns it with its header, from which the client decrypts the key.
-pub(crate) async fn prepare_restore(context: &ApiContext, mut call: ApiCall) -> ApiResult {
-    let request: VolumeRequest = call.json(context).await?;
-    let control = context.control()?;
-    let (storage, _, mut backup) = select_backup(&*control, &request).await?;
-    let header = storage.read(&backup.name, 0, backup.size_bytes.min(AGE_HEADER_BYTES_MAX));
-    backup.header = BASE64.encode(in_time(&backup.target, header).await?);
-    response::json(&backup)
-}
-
-pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResult {
-    let request: VolumeRequest = call.json(context).await?;
-    let key = request.file_key.as_ref().and_then(|key| BASE64.decode(key.reveal()).ok()).map(Zeroizing::new);
-    let key = key
-        .filter(|key| key.len() == 16)
-        .ok_or_else(|| ApiError::invalid("the key of the backup is missing"))?;
-    let control = context.control()?;
-    let (_, selected, backup) = select_backup(&*control, &request).await?;
-    let refused =
-        |reason: String| ApiError::conflict(format!("cannot restore the {}: {reason}", selected.data));
-    let mut order = NodeOrder::send(&*control, selected.node, &VolumeOrder::Backup(BackupOrder::Key))
-        .await
-        .map_err(|error| refused(error.to_string()))?;
-    let VolumeReport::Key(node_key) =
-        order.next_in_time().await.map_err(|error| refused(error.to_string()))?
-    else {
-        return Err(refused("unexpected response from its node".into()));
-    };
-    let findings = NodeFindings::of(&*control, &control.read().await?, &selected.data).await?;
-    let job = RestoreJob {
-        replaces_lost_data: findings.fault(&selected).is_some(),
-        target: backup.target,
-        backup: backup.name,
-        size_bytes: backup.size_bytes,
-        sealed_key: node_key.encrypt(&key, &mut SystemRandom).map_err(|error| refused(error.to_string()))?,
-        allows_privileged_files: request.allow_privileged_files,
-        kept: Vec::new(),
-    };
-    let id = change(&*control, &call.caller, |tables| {
-        let copy = restored_copy(tables, &request)?;
-        restore::start(tables, copy, job.clone(), control.now(), &mut SystemRandom)
-            .map_err(|refusal| refused(format!("{refusal:#}")))
-    })
-    .await?;
-    jobs::started(id)
-}
-
-/// Returns the copy that a restore replaces, or a new record if the cluster has no volume with this name.
-fn restored_copy(tables: &Tables, request: &VolumeRequest) -> Result<Arc<VolumeCopy>, ApiError> {
-    let data = LocalData::Volume(request.name.clone());
-    if !is_volume_name(&request.name) {
-        return Err(ApiError::invalid(
-            "invalid name of a volume: use at least two letters, digits, '_', '.' or '-'",
-        ));
-    } else if !super::copies(tables, &data).iter().all(|copy| copy.is_outdated) {
-        return select_copy(tables, request, "--node", |copy| !copy.is_outdated);
-    } else if request.node.is_empty() {
-        return Err(ApiError::not_found(format!(
-            "no task uses the {data}: deploy its service, or create the volume with --node"
-        )));
-    }
-    let node = lookup::node(tables, &request.node)?;
-    if tables.copies_of(&data).any(|copy| copy.node == node.id) {
-        return Err(ApiError::conflict(format!(
-            "this node has an outdated copy of the {data}: use another node, or `swarm volume rm`"
-        )));
-    }
-    Ok(Arc::new(VolumeCopy { hostname: node.hostname_or_id(), ..new_copy(&data, node.id) }))
-}
-
-async fn select_backup<'a>(
-    control: &'a dyn ClusterControl,
-    request: &VolumeRequest,
-) -> Result<(BackupStorage<'a>, Arc<VolumeCopy>, StoredBackup), ApiError> {
-    let tables = control.read().await?;
-    let copy = restored_copy(&tables, request)?;
-    let target = target_name(&tables, &request.target, Some(&copy))?;
-    let wanted = BackupName::parse(&request.backup);
-    let prefix = wanted.as_ref().map(|name| format!("{}/", name.folder())).unwrap_or_default();
-    let (storage, backups) = read_target(control, &tables, &target, &prefix).await?;
-    let refused = |reason| ApiError::conflict(format!("cannot restore the {}: {reason}", copy.data));
-    let wanted = match request.backup.as_str() {
-        "" => Some(
-            restore::newest(&tables, &copy, backups.iter().map(|(name, _)| name))
-                .map_err(|refusal| refused(format!("{refusal:#}")))?,
-        ),
-        _ => wanted.as_ref(),
-    };
-    let (name, size) =
-        backups.iter().find(|(name, size)| Some(name) == wanted && *size > 0).ok_or_else(|| {
-            refused(format!("the backup is empty, or is not one of `swarm volume backups --target {target}`"))
-        })?;
-    Ok((storage, copy.clone(), shown(&target, name, *size)))
-}
-
-async fn read_target<'a>(
+pub(super) async fn read_target<'a>(
     control: &'a dyn ClusterControl,
     tables: &Tables,
     name: &str,
@@ -227,7 +123,11 @@ async fn read_target<'a>(
 }
 
 /// Returns the name of the requested target, or else of the target in the labels of the volume.
-fn target_name(tables: &Tables, requested: &str, copy: Option<&VolumeCopy>) -> Result<String, ApiError> {
+pub(super) fn target_name(
+    tables: &Tables,
+    requested: &str,
+    copy: Option<&VolumeCopy>,
+) -> Result<String, ApiError> {
     match requested {
         "" => Ok(copy.map_or(DEFAULT_TARGET.into(), |copy| backup::policy_or_default(tables, copy).target)),
         name if is_volume_name(name) => Ok(name.into()),
@@ -235,7 +135,7 @@ fn target_name(tables: &Tables, requested: &str, copy: Option<&VolumeCopy>) -> R
     }
 }
 
-fn shown(target: &str, name: &BackupName, size_bytes: u64) -> StoredBackup {
+pub(super) fn shown(target: &str, name: &BackupName, size_bytes: u64) -> StoredBackup {
     let volumes = name.volumes.clone();
     let created_at = name.time.to_rfc3339();
     StoredBackup {

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use control::placement;
 use control::volumes::{self, JobRequest, JobStep, StoredJob};
 use model::engine_api::volume::{
     VolumeJobStarted, VolumeJobStatus, VolumeOperation, VolumeOperationPhase, VolumeRequest,
 };
 use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
-use model::object::{TaskSlot, TaskState, VolumeCopy, VolumeJobId};
+use model::object::{Task, TaskSlot, TaskState, VolumeCopy, VolumeJobId};
 use model::random::SystemRandom;
 use store::Tables;
 
@@ -143,10 +144,18 @@ fn add_starting_tasks(
     status: &mut VolumeJobStatus,
 ) {
     let mut starting = BTreeSet::new();
+    let mut waiting = BTreeSet::new();
     for user in copies.iter().flat_map(|copy| volumes::users(tables, copy)) {
         let tasks = || tables.tasks_of_slot(user.service.id, TaskSlot::Number(user.slot));
         let wanted = tasks().find(|task| task.should_run());
-        if wanted.is_some_and(|task| task.is_serving() || task.status.state == TaskState::Complete) {
+        let awaited = wanted.and_then(|task| placement::awaited_data(tables, task));
+        if let Some((data, node)) = awaited.filter(|(_, node)| *node != job.target) {
+            waiting.insert(format!("{} {}", user.name(), placement::awaited_data_text(tables, &data, node)));
+            continue;
+        }
+        // The last known state of a task on a lost node can be `running`.
+        let serves = |task: &Task| task.is_serving() && task.node.is_some_and(|node| !tables.is_lost(node));
+        if wanted.is_some_and(|task| serves(task) || task.status.state == TaskState::Complete) {
             continue;
         }
         let failed = tasks().find(|task| {
@@ -164,4 +173,5 @@ fn add_starting_tasks(
         });
     }
     status.starting = starting.into_iter().collect();
+    status.waiting = waiting.into_iter().collect();
 }

@@ -2,7 +2,7 @@
 //!
 //! `list` shows the copies, `jobs` moves and clones them, and `remove` deletes them.
 //! `recover` selects the current copy, after `inspect` has queried the nodes. `rejoin` handles machines that have joined again.
-//! `backups` lists, starts and restores backups. `targets` defines their places.
+//! `backups` lists and starts backups, and `restore` uses them. `targets` defines their places.
 //!
 //! Not here: orders to nodes and S3 (`volume_io`), the volumes of the Docker Engines (`cluster_view`), and where a
 //! task runs because of its data (`control::placement`).
@@ -14,6 +14,7 @@ mod list;
 mod recover;
 mod rejoin;
 mod remove;
+pub(crate) mod restore;
 pub(crate) mod targets;
 
 use std::collections::BTreeSet;

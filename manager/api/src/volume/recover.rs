@@ -271,7 +271,7 @@ fn standby_node(tables: &Tables, data: &LocalData, findings: &NodeFindings) -> R
 
 /// Returns an error if a task can still write to the newest copy of a volume, on a node that does not respond. Tasks with
 /// a lease cause no error, because they stop before their successor starts.
-fn check_fenced(tables: &Tables, copy: &VolumeCopy) -> Result<(), ApiError> {
+pub(super) fn check_fenced(tables: &Tables, copy: &VolumeCopy) -> Result<(), ApiError> {
     if copy.is_outdated || !tables.is_lost(copy.node) {
         return Ok(());
     }

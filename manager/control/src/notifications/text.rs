@@ -98,7 +98,7 @@ fn paragraph(item: &NotificationItem, with_heading: bool) -> String {
     let lines = [
         if with_heading { heading(item) } else { String::new() },
         if item.event == NotificationEvent::Resolved { format!("Was: {summary}") } else { summary },
-        shortened(&item.effect, SENTENCE_CHARS_MAX),
+        shortened(&item.effect, 2 * SENTENCE_CHARS_MAX),
         if item.command.is_empty() { String::new() } else { format!("Next: `{}`", item.command) },
     ];
     let lines: Vec<String> = lines.into_iter().filter(|line| !line.is_empty()).collect();

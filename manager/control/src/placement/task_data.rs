@@ -187,10 +187,13 @@ pub fn awaited_data(tables: &Tables, task: &Task) -> Option<(LocalData, NodeId)>
                 DataLocation::OnNodes { nodes, data } if !nodes.iter().any(|node| is_available(*node)) => {
                     nodes.first().map(|node| (data, *node))
                 }
+                // Only a part of the data of a lost node was restored or recovered.
+                DataLocation::Split { first, second } => {
+                    [first, second].into_iter().find(|(_, node)| tables.is_lost(*node))
+                }
                 DataLocation::Anywhere { .. }
                 | DataLocation::Excluded { .. }
-                | DataLocation::OnNodes { .. }
-                | DataLocation::Split { .. } => None,
+                | DataLocation::OnNodes { .. } => None,
             }
         }
     }

@@ -12,7 +12,7 @@ use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::volume::local_data_of_slot;
 use model::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
 use model::object::{LocalData, Service, Task, TaskState, VolumeCopy, VolumeJobId};
-use model::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, RESTORE_COMMAND_LABEL};
+use model::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy};
 use model::time::Timestamp;
 use model::wire::backups::TaskCommand;
 use store::{ProposedChange, Tables};
@@ -36,7 +36,7 @@ const BACKUP_JOBS_PER_NODE_MAX: usize = 2;
 /// How long a command waits for the task of an idle service.
 const WAKE_WAIT: Duration = Duration::from_secs(120);
 /// Minimum age of the task in which a command runs. Without a check, a task counts as ready while its program still starts.
-const WARM_UP_TIME: Duration = Duration::from_secs(5);
+pub(super) const WARM_UP_TIME: Duration = Duration::from_secs(5);
 
 /// Returns the service whose labels apply to a copy, and its policy.
 ///
@@ -151,29 +151,22 @@ pub fn name(stored: &StoredJob, time: Timestamp) -> anyhow::Result<BackupName> {
         volumes: stored.copies.iter().map(|copy| copy.data.name().into()).collect(),
         user: user.unwrap_or("unused".into()),
         history: first.history(),
-        is_dump: uses_command(&stored.job.kind),
+        is_dump: writes_dump(&stored.job.kind),
         is_manual: matches!(stored.job.kind, VolumeJobKind::Backup { is_scheduled: false, .. }),
     };
     BackupName::parse(&name.to_string())
         .with_context(|| format!("the names of the volumes are too long together: {}", name.folder()))
 }
 
-/// Returns the command of a backup or a restore with its task, or `None` if the job copies files.
+/// Returns the command of a backup with its task, or `None` if the job copies files.
 pub fn command(tables: &Tables, stored: &StoredJob) -> anyhow::Result<Option<TaskCommand>> {
-    let Some(copy) = stored.copies.first().filter(|_| uses_command(&stored.job.kind)) else {
+    let Some(copy) = stored.copies.first().filter(|_| writes_dump(&stored.job.kind)) else {
         return Ok(None);
     };
-    let is_restore = matches!(stored.job.kind, VolumeJobKind::Restore(_));
-    let found = policy(tables, copy).and_then(|(service, _)| {
-        let labels = &service.spec().policy().backup;
-        Some((service, if is_restore { labels.restore_command.as_ref()? } else { labels.command.as_ref()? }))
-    });
+    let found = policy(tables, copy)
+        .and_then(|(service, _)| Some((service, service.spec().policy().backup.command.as_ref()?)));
     let (service, line) = found.with_context(|| {
-        if is_restore {
-            format!("the service of the {} needs the label {RESTORE_COMMAND_LABEL}", copy.data)
-        } else {
-            format!("the service of the {} needs the label {BACKUP_COMMAND_LABEL}", copy.data)
-        }
+        format!("the service of the {} needs the label {BACKUP_COMMAND_LABEL}", copy.data)
     })?;
     let mut tasks = tasks_using(tables, &copy.data, copy.node).filter(|task| task.service == service.id);
     let name = service.name();
@@ -188,9 +181,9 @@ pub fn command(tables: &Tables, stored: &StoredJob) -> anyhow::Result<Option<Tas
     Ok(Some(TaskCommand { task: task.id, line: line.clone() }))
 }
 
-/// Returns the service that runs the command of a job, if it stops while it is idle. The job then starts it.
+/// Returns the service that runs the command of a backup, if it stops while it is idle. The job then starts it.
 pub fn idle_service<'a>(tables: &'a Tables, stored: &StoredJob) -> Option<&'a Arc<Service>> {
-    let (service, _) = policy(tables, stored.copies.first().filter(|_| uses_command(&stored.job.kind))?)?;
+    let (service, _) = policy(tables, stored.copies.first().filter(|_| writes_dump(&stored.job.kind))?)?;
     service.spec().policy().scaling.range.is_some_and(|range| range.min() == 0).then_some(service)
 }
 
@@ -203,12 +196,8 @@ pub fn awaits_task(tables: &Tables, stored: &StoredJob, now: Timestamp) -> bool 
         && idle_service(tables, stored).is_some_and(|service| !tables.tasks_of_service(service.id).any(works))
 }
 
-pub(super) fn uses_command(kind: &VolumeJobKind) -> bool {
-    match kind {
-        VolumeJobKind::Backup { mode, .. } => *mode == BackupMode::Command,
-        VolumeJobKind::Restore(job) => BackupName::parse(&job.backup).is_some_and(|name| name.is_dump),
-        VolumeJobKind::Move | VolumeJobKind::Clone { .. } | VolumeJobKind::Standby => false,
-    }
+fn writes_dump(kind: &VolumeJobKind) -> bool {
+    matches!(kind, VolumeJobKind::Backup { mode: BackupMode::Command, .. })
 }
 
 /// Returns the reason if a backup or a restore must not start or continue.
@@ -218,7 +207,7 @@ pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> a
     }
     let stops_tasks = match &stored.job.kind {
         VolumeJobKind::Backup { mode, .. } => *mode == BackupMode::Stop,
-        kind => !uses_command(kind),
+        _ => !stored.restores_elsewhere(),
     };
     let tasks = stored
         .copies

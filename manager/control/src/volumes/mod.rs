@@ -4,6 +4,7 @@
 //! - `steps`: the changes for each step of a job. `standby`: when a standby copy is due.
 //! - `stamps`: the generations that a job gives to the data. `due`: when the leader starts a job by itself.
 //! - `backup`: the labels that apply to a volume, and when its backup is due. `restore`: which backup replaces which volumes.
+//!   `importer`: the temporary service that turns a dump into files.
 //! - `move_back`: undoes a move whose tasks cannot start. `leases`: which task may write to shared data.
 //!
 //! The source stays the current copy until the last step, which is a single proposal. A job can therefore fail at any
@@ -14,6 +15,7 @@
 pub mod backup;
 mod due;
 pub(crate) mod group;
+pub mod importer;
 pub mod leases;
 mod move_back;
 pub(crate) mod problems;
@@ -82,14 +84,19 @@ impl StoredJob {
         Some(Self { job: VolumeJob::clone(job), source: copies.first()?.node, copies })
     }
 
+    /// Returns `true` for a restore that replaces the copies of a lost node with new ones on another node.
+    pub fn restores_elsewhere(&self) -> bool {
+        matches!(self.job.kind, VolumeJobKind::Restore(_)) && self.job.target != self.source
+    }
+
     /// Returns the name and the history that one of the job's copies gets on the target.
     pub fn on_target(&self, copy: &VolumeCopy) -> (LocalData, u64) {
         match &self.job.kind {
             VolumeJobKind::Clone { name } => (LocalData::Volume(name.clone()), self.job.new_history()),
-            VolumeJobKind::Move
-            | VolumeJobKind::Standby
-            | VolumeJobKind::Backup { .. }
-            | VolumeJobKind::Restore(_) => (copy.data.clone(), copy.history()),
+            VolumeJobKind::Restore(_) => (copy.data.clone(), self.job.new_history()),
+            VolumeJobKind::Move | VolumeJobKind::Standby | VolumeJobKind::Backup { .. } => {
+                (copy.data.clone(), copy.history())
+            }
         }
     }
 }

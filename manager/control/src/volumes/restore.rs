@@ -7,27 +7,36 @@ use anyhow::{Context, bail};
 use model::object::backup_name::BackupName;
 use model::object::volume::REPLACED_INFIX;
 use model::object::volume_job::{RestoreJob, VolumeJob, VolumeJobKind, VolumeJobPhase};
-use model::object::{LocalData, VolumeCopy, VolumeCopyId, VolumeJobId};
+use model::object::{LocalData, NodeId, VolumeCopy, VolumeCopyId, VolumeJobId};
 use model::random::Random;
 use model::time::Timestamp;
 use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::StoredJob;
-use super::backup::{self, uses_command};
+use super::backup;
 use super::group::{group, users};
-use super::rules::check;
-use super::steps::{JobRequest, check_idle, create_job, new_job};
+use super::importer::DumpImport;
+use super::steps::{JobRequest, new_job, start_on_suitable_node};
 
 /// Returns the newest backup of the volume `copy`. Fails if this backup could contain another volume with the same name.
 /// Each replica has such a volume, and a service that starts in a new cluster creates an empty one.
 pub fn newest<'a>(
     tables: &Tables,
-    copy: &VolumeCopy,
+    copy: &Arc<VolumeCopy>,
     stored: impl Iterator<Item = &'a BackupName>,
 ) -> anyhow::Result<&'a BackupName> {
     let name = copy.data.name();
     let candidates: Vec<_> =
         stored.filter(|backup| backup.volumes.iter().any(|volume| volume == name)).collect();
+    if tables.is_lost(copy.node) {
+        // A backup of several volumes has the history of the first one.
+        let histories: Vec<u64> = group(tables, copy).iter().map(|copy| copy.history()).collect();
+        if let Some(own) =
+            candidates.iter().copied().filter(|backup| histories.contains(&backup.history)).max()
+        {
+            return Ok(own);
+        }
+    }
     let newest = candidates.iter().copied().max().context("the target has no backup of it")?;
     let has_replicas =
         tables.copies_of(&copy.data).any(|other| !other.is_outdated && other.node != copy.node);
@@ -40,31 +49,32 @@ pub fn newest<'a>(
 }
 
 /// Returns the changes that start a restore of `copy`, which may be a new record. A backup of a single volume can be
-/// restored into any volume. A backup of several volumes restores all of them, on the node of `copy`.
+/// restored into any volume. A backup of several volumes restores all of them. If the node of `copy` is lost, the
+/// volumes are restored on `destination`, or else on a suitable node.
 pub fn start(
     tables: &Tables,
     copy: Arc<VolumeCopy>,
+    destination: Option<NodeId>,
     job: RestoreJob,
     now: Timestamp,
     random: &mut dyn Random,
-) -> anyhow::Result<(Vec<ProposedChange>, VolumeJobId)> {
+) -> anyhow::Result<(Vec<ProposedChange>, StoredJob)> {
     let name = BackupName::parse(&job.backup).context("invalid name of a backup")?;
     let request = JobRequest {
         id: VolumeJobId::generate(random),
         copy: copy.clone(),
         kind: VolumeJobKind::Restore(job),
-        target: None,
+        target: if tables.is_lost(copy.node) { destination } else { Some(copy.node) },
     };
     let mut stored = new_job(tables, &request, now);
     if name.is_dump && copy.users.is_empty() {
         bail!(
-            "the backup is the output of a command, which only a running service can read. Deploy the service, and then \
+            "the backup is the output of a command, which only its service can read. Deploy the service, and then \
              run `swarm volume restore {} {name}` without --node",
             copy.data.name()
         );
     } else if name.is_dump {
-        // The command that restores a dump can change all volumes that are backed up together, so the
-        // job keeps all of them.
+        // A dump stands for all volumes that are backed up together.
         stored.copies = backup::volumes_together(tables, &copy);
         stored.copies.iter().try_for_each(|copy| check_nothing_is_hidden(tables, copy))?;
     } else if name.volumes.len() > 1 {
@@ -93,15 +103,11 @@ pub fn start(
             });
         }
     }
-    check_idle(tables, &stored)?;
-    check(tables, &stored)?;
-    if backup::idle_service(tables, &stored).is_none() {
-        backup::command(tables, &stored)?;
-    }
-    Ok((create_job(tables, stored), request.id))
+    DumpImport::of(tables, &stored)?;
+    Ok((start_on_suitable_node(tables, &mut stored, &request)?, stored))
 }
 
-/// Returns an error if a task has an anonymous volume inside this one. Its previous content would not be kept.
+/// Returns an error if a task has an anonymous volume inside this one. The imported files would not be part of the volume.
 fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> anyhow::Result<()> {
     for user in users(tables, copy) {
         let data = LocalData::anonymous(&user.spec.name, user.slot);
@@ -114,7 +120,7 @@ fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> anyhow::Result
             anonymous.iter().filter(|copy| !copy.is_outdated).flat_map(|copy| copy.anonymous.keys());
         if let Some(path) = paths.find(is_hidden) {
             bail!(
-                "{} stores {path} in an anonymous volume, whose content could not be kept. Mount a named volume at this path",
+                "{} stores {path} in an anonymous volume, which a restore cannot replace. Mount a named volume at this path",
                 user.name()
             );
         }
@@ -157,14 +163,12 @@ pub(super) fn keep(
 
 /// Returns `true` if the job is a restore whose node may have received the order to use the backup.
 pub(super) fn may_have_changed_data(job: &VolumeJob) -> bool {
-    matches!(job.kind, VolumeJobKind::Restore(_))
-        && matches!(job.phase, VolumeJobPhase::Stopped | VolumeJobPhase::Finishing)
+    matches!(job.kind, VolumeJobKind::Restore(_)) && job.phase == VolumeJobPhase::Stopped
 }
 
 /// Returns the end of the reason for a job that fails in its current phase.
 pub(super) fn state_after_failure(job: &VolumeJob) -> &'static str {
     match may_have_changed_data(job) {
-        true if uses_command(&job.kind) => ". The command may have changed the data",
         true => ". All volumes have either their old content or the complete backup",
         false if matches!(job.kind, VolumeJobKind::Restore(_)) => ". The data is unchanged",
         false => "",

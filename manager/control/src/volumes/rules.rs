@@ -1,5 +1,7 @@
 //! Whether a job is safe. The rules are checked before each step, because services and nodes change during a job.
 
+use std::sync::Arc;
+
 use anyhow::{anyhow, bail};
 use model::object::container::MountKind;
 use model::object::data_stamp::DataFault;
@@ -10,6 +12,7 @@ use model::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, Volume
 use store::Tables;
 
 use super::group::{CopyUser, group, moving_slots, tasks_using};
+use super::importer::DumpImport;
 use super::{StoredJob, backup};
 use crate::placement;
 use crate::services::data::stop_for_job::can_stop_tasks;
@@ -20,7 +23,11 @@ const JOB_VOLUMES_MAX: usize = 64;
 /// Returns the reason if the job must not start or continue.
 pub fn check(tables: &Tables, stored: &StoredJob) -> anyhow::Result<()> {
     let StoredJob { job, source, copies } = stored;
-    let source = reachable(tables, *source)?;
+    if !stored.restores_elsewhere() {
+        reachable(tables, *source)?;
+    } else if !tables.is_lost(*source) {
+        bail!("{} has returned, and its data is newer than the backup", tables.hostname_or_id(*source));
+    }
     let target = reachable(tables, job.target)?;
     let hostname = target.hostname_or_id();
     let mut runtimes = target.description.iter().flat_map(|description| &description.runtimes);
@@ -41,8 +48,13 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> anyhow::Result<()> {
             }
         }
     }
-    if let Some(target) = job.kind.backup_target() {
-        return backup::check(tables, stored, target);
+    if let Some(name) = job.kind.backup_target() {
+        backup::check(tables, stored, name)?;
+        DumpImport::of(tables, stored)?;
+        if !stored.restores_elsewhere() {
+            return Ok(());
+        }
+        return check_new_place(tables, stored, target);
     }
     // A transfer issues a new generation, which would win against the newer data of a missing node.
     if let Some(copy) = copies.iter().find(|copy| copy.expected.is_unconfirmed) {
@@ -52,18 +64,57 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> anyhow::Result<()> {
     if matches!(job.kind, VolumeJobKind::Clone { .. }) {
         return Ok(());
     }
-    if target.spec.availability != NodeAvailability::Active {
-        bail!("{hostname} has the availability {}", target.spec.availability);
-    }
+    check_tasks_fit(tables, stored, target)?;
     let needed = copies.first().map(|first| group(tables, first)).unwrap_or_default();
     if let Some(new) = needed.iter().find(|needed| !copies.iter().any(|copy| copy.id == needed.id)) {
         bail!("a service now also uses the {}. Try again to include it", new.data);
     }
-    for user in copies.iter().flat_map(|copy| moving_slots(tables, copy)) {
+    let moved = copies.iter().filter(|_| job.kind == VolumeJobKind::Move);
+    for user in moved.flat_map(|copy| moving_slots(tables, copy)) {
+        check_movable(tables, &user, reachable(tables, *source)?)?;
+    }
+    Ok(())
+}
+
+fn check_tasks_fit(tables: &Tables, stored: &StoredJob, target: &Node) -> anyhow::Result<()> {
+    let hostname = target.hostname_or_id();
+    if target.spec.availability != NodeAvailability::Active {
+        bail!("{hostname} has the availability {}", target.spec.availability);
+    }
+    for user in stored.copies.iter().flat_map(|copy| moving_slots(tables, copy)) {
         placement::fits(target, user.service.spec())
             .map_err(|failure| anyhow!("{} cannot run on {hostname}: {failure}", user.name()))?;
-        if job.kind == VolumeJobKind::Move {
-            check_movable(tables, &user, source)?;
+    }
+    Ok(())
+}
+
+/// Checks the node on which the volumes of a lost node are restored.
+fn check_new_place(tables: &Tables, stored: &StoredJob, target: &Node) -> anyhow::Result<()> {
+    check_tasks_fit(tables, stored, target)?;
+    for copy in &stored.copies {
+        if tables.copy_on(&copy.data, target.id).is_some_and(|there| there.is_outdated) {
+            bail!(
+                "{} has a standby copy or an outdated copy of the {}. If it is not needed, delete it with \
+                 `swarm volume rm {} --node {}`",
+                target.hostname_or_id(),
+                copy.data,
+                copy.data.name(),
+                target.id
+            );
+        }
+        check_vacant(tables, stored, copy)?;
+        // An earlier restore or recovery can already have moved other volumes of the same tasks.
+        for user in moving_slots(tables, copy) {
+            let is_elsewhere = |other: &&Arc<VolumeCopy>| {
+                !other.is_outdated
+                    && other.is_used_by(&user.spec.name, user.slot)
+                    && other.node != target.id
+                    && !tables.is_lost(other.node)
+            };
+            if let Some(other) = user.data().iter().find_map(|data| tables.copies_of(data).find(is_elsewhere))
+            {
+                bail!("{} also needs the {} on {}", user.name(), other.data, other.hostname);
+            }
         }
     }
     Ok(())

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use model::object::VolumeCopy;
 use model::object::data_stamp::{DataStamp, ExpectedData, StampChange};
-use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
+use model::object::volume_job::{VolumeJob, VolumeJobKind};
 use model::time::Timestamp;
 
 use super::StoredJob;
-use super::backup::uses_command;
 
 /// Reserves new generations for an attempt that begins.
 pub(super) fn reserve(stored: &mut StoredJob, now: Timestamp) {
@@ -22,7 +21,7 @@ pub(super) fn reserve(stored: &mut StoredJob, now: Timestamp) {
 /// An attempt that has not stopped the tasks has not retired its source. It may have failed because the source was already
 /// retired, by a move that a restored cluster does not know. A higher issued generation would let tasks start with this source.
 pub(super) fn record_failure(stored: &mut StoredJob) {
-    if stored.job.phase != VolumeJobPhase::Copying {
+    if stored.job.excludes_tasks() {
         record_issued(stored);
     }
 }
@@ -41,7 +40,7 @@ pub(super) fn record_success(stored: &mut StoredJob) {
     let job = &stored.job;
     for copy in stored.copies.iter_mut().map(Arc::make_mut) {
         match &job.kind {
-            VolumeJobKind::Restore(restore) if !uses_command(&job.kind) => {
+            VolumeJobKind::Restore(restore) if job.target == copy.node => {
                 copy.expected = restored_stamp(job, copy).into();
                 if restore.replaces_lost_data {
                     copy.inherited_history = Some(job.new_history());
@@ -58,7 +57,10 @@ pub(super) fn record_success(stored: &mut StoredJob) {
 
 /// Returns the data that the target has received for a copy.
 pub(super) fn on_target(job: &VolumeJob, source: &VolumeCopy) -> ExpectedData {
-    changed(source.expected, job.stamp_changes().1)
+    match job.kind {
+        VolumeJobKind::Restore(_) => restored_stamp(job, source).into(),
+        _ => changed(source.expected, job.stamp_changes().1),
+    }
 }
 
 pub fn restored_stamp(job: &VolumeJob, copy: &VolumeCopy) -> DataStamp {

@@ -12,8 +12,9 @@ use model::time::Timestamp;
 use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::group::{group, tasks_using, users};
+use super::importer::DumpImport;
 use super::rules::check;
-use super::{StoredJob, backup, removal, restore, stamps, standby};
+use super::{StoredJob, backup, importer, removal, restore, stamps, standby};
 use crate::placement;
 
 /// Maximum number of transfers of one job. If the leader changes more often, the job fails.
@@ -42,7 +43,7 @@ pub enum JobStep {
     },
     /// Only the last changes are missing, so the tasks of a move must stop.
     Stop,
-    /// Stopped tasks can start again, because the node has a copy for a backup. Or a command begins to read a restored backup.
+    /// Stopped tasks can start again, because the node has a copy for a backup. Or the import of a dump begins.
     Finishing {
         total_bytes: u64,
     },
@@ -62,16 +63,24 @@ pub enum JobStep {
 /// Returns the changes that start a job for a copy and for all volumes that belong to it. A job of a user replaces a
 /// standby copy in progress.
 pub fn start(tables: &Tables, request: JobRequest, now: Timestamp) -> anyhow::Result<Vec<ProposedChange>> {
-    let mut stored = new_job(tables, &request, now);
-    check_idle(tables, &stored)?;
+    start_on_suitable_node(tables, &mut new_job(tables, &request, now), &request)
+}
+
+/// Sets the target of a new job, and returns the changes that start it.
+pub(super) fn start_on_suitable_node(
+    tables: &Tables,
+    stored: &mut StoredJob,
+    request: &JobRequest,
+) -> anyhow::Result<Vec<ProposedChange>> {
+    check_idle(tables, stored)?;
     let mut refusals = Vec::new();
     for target in request.target.map_or_else(|| candidates(tables, &request.copy), |node| vec![node]) {
         stored.job.target = target;
-        match check(tables, &stored)
-            .and_then(|()| check_room(tables, &stored))
+        match check(tables, stored)
+            .and_then(|()| check_room(tables, stored))
             .map_err(|error| format!("{error:#}"))
         {
-            Ok(()) => return Ok(create_job(tables, stored)),
+            Ok(()) => return Ok(create_job(tables, stored.clone())),
             Err(reason) if refusals.len() < REFUSALS_MAX && !refusals.contains(&reason) => {
                 refusals.push(reason)
             }
@@ -125,14 +134,21 @@ pub fn advance(
         | JobStep::Keep { .. }
         | JobStep::Output(_) => {}
     }
+    // The importer is needed until the node has taken its files, which is before the tasks stop.
+    let ends_import =
+        matches!(step, JobStep::Begin | JobStep::Stop | JobStep::Finish { .. } | JobStep::Fail(_));
+    let mut changes = Vec::from_iter(importer::remove(tables, &stored.job).filter(|_| ends_import));
+    let stays_on_its_node = stored.job.kind.backup_target().is_some() && !stored.restores_elsewhere();
     let job = &mut stored.job;
-    let mut changes = Vec::new();
     match step {
         JobStep::Begin => {
             job.phase = VolumeJobPhase::Copying;
             job.since = now;
             job.attempts += 1;
             job.sent_bytes = 0;
+            // `check` has already failed the job if the dump cannot be imported.
+            let import = DumpImport::of(tables, &stored).ok().flatten();
+            changes.extend(import.map(|import| import.create(&stored.job, now)));
         }
         JobStep::Progress { sent_bytes, total_bytes } => {
             (job.sent_bytes, job.total_bytes) = (sent_bytes, total_bytes)
@@ -144,12 +160,14 @@ pub fn advance(
             job.sent_bytes = 0;
             job.total_bytes = total_bytes;
         }
-        JobStep::Keep { began_at } => changes = restore::keep(tables, &mut stored, began_at, now, random),
+        JobStep::Keep { began_at } => {
+            changes.extend(restore::keep(tables, &mut stored, began_at, now, random))
+        }
         JobStep::Output(output) => {
             job.output =
                 output.chars().skip(output.chars().count().saturating_sub(REASON_CHARS_MAX)).collect()
         }
-        JobStep::Finish { copied_at } if job.kind.backup_target().is_some() => {
+        JobStep::Finish { copied_at } if stays_on_its_node => {
             job.phase = VolumeJobPhase::Done;
             job.since = now;
             backup::record_result(tables, &mut stored, copied_at);
@@ -171,12 +189,14 @@ pub fn advance(
         JobStep::Finish { copied_at } => {
             job.phase = VolumeJobPhase::Done;
             job.since = now;
+            backup::record_result(tables, &mut stored, now);
             changes
                 .extend(stored.copies.iter().map(|copy| received(tables, &stored, copy, copied_at, random)));
-            for copy in stored.copies.iter_mut().filter(|_| stored.job.kind == VolumeJobKind::Move) {
-                let copy = Arc::make_mut(copy);
+            let is_move = stored.job.kind == VolumeJobKind::Move;
+            let replaces_source = is_move || stored.restores_elsewhere();
+            for copy in stored.copies.iter_mut().filter(|_| replaces_source).map(Arc::make_mut) {
                 copy.is_outdated = true;
-                copy.copied_at = Some(copied_at);
+                copy.copied_at = is_move.then_some(copied_at);
             }
         }
     }
@@ -253,9 +273,10 @@ fn candidates(tables: &Tables, copy: &VolumeCopy) -> Vec<NodeId> {
     nodes
 }
 
-/// Checks that the target of a move has the resources and ports for one more task of each service.
+/// Checks that the node to which the tasks move has the resources and ports for one more task of each service.
 fn check_room(tables: &Tables, stored: &StoredJob) -> anyhow::Result<()> {
-    let moved = stored.copies.iter().filter(|_| stored.job.kind == VolumeJobKind::Move);
+    let moves_tasks = stored.job.kind == VolumeJobKind::Move || stored.restores_elsewhere();
+    let moved = stored.copies.iter().filter(|_| moves_tasks);
     let mut users: Vec<_> = moved.flat_map(|copy| users(tables, copy)).collect();
     users.sort_by_key(|user| user.service.id);
     users.dedup_by_key(|user| user.service.id);

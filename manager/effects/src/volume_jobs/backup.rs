@@ -1,15 +1,14 @@
-//! Carries out backups and restores. The encrypted data passes through the leader, so that no worker needs the credentials
-//! of a target, or can read or delete the backups of other nodes.
+//! Carries out backups. The encrypted data passes through the leader, so that no worker needs the credentials of a target,
+//! or can read or delete the backups of other nodes.
 
 use anyhow::{anyhow, bail};
-use control::volumes::{JobStep, StoredJob, backup, restore, restored_stamp};
+use control::volumes::{JobStep, StoredJob, backup};
 use model::object::backup_name::BackupName;
-use model::object::volume_job::RestoreJob;
 use model::policy::backup::BackupMode;
-use model::wire::backups::{BackupOrder, RestoredVolume};
-use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use model::wire::backups::BackupOrder;
+use model::wire::volumes::{VolumeOrder, VolumeReport};
 use tokio::time::Instant;
-use volume_io::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, inspect_data};
+use volume_io::{BackupStorage, NodeOrder, inspect_data};
 
 use super::{JobRunner, PROGRESS_PERIOD};
 
@@ -102,55 +101,7 @@ impl JobRunner {
         Ok(())
     }
 
-    pub(super) async fn restore(&self, stored: &StoredJob, job: &RestoreJob) -> anyhow::Result<JobStep> {
-        let tables = self.host.local_tables();
-        let storage =
-            BackupStorage::open(&*self.host, &backup::target(&tables, &job.target)?.location).await?;
-        let command = backup::command(&tables, stored)?;
-        let began_at = stored.job.since;
-        let volumes = stored
-            .copies
-            .iter()
-            .map(|copy| RestoredVolume {
-                name: copy.data.name().into(),
-                kept_as: restore::kept_name(copy, began_at),
-                stamp: restored_stamp(&stored.job, copy),
-            })
-            .collect();
-        let is_dump = command.is_some();
-        let restore = BackupOrder::Restore { job: job.clone(), volumes, command };
-        let mut node = NodeOrder::send(&*self.host, stored.source, &VolumeOrder::Backup(restore)).await?;
-        node.expect(VolumeReport::Ready, VOLUME_STALL_MAX).await?;
-        let mut recorded_at = Instant::now();
-        for offset in (0..job.size_bytes).step_by(BACKUP_PART_BYTES as usize) {
-            self.record_progress(offset, job.size_bytes, &mut recorded_at).await;
-            let part =
-                storage.read(&job.backup, offset, BACKUP_PART_BYTES.min(job.size_bytes - offset)).await?;
-            node.send_bytes(&part).await?;
-        }
-        if is_dump {
-            match self.next_result(&mut node, stored).await? {
-                VolumeReport::Kept => {
-                    self.record(JobStep::Keep { began_at }).await;
-                    self.follow(&mut node, VolumeReport::Ready, stored).await?;
-                }
-                VolumeReport::Ready => {}
-                _ => bail!("unexpected response from the source"),
-            }
-            self.record(JobStep::Finishing { total_bytes: 0 }).await;
-        } else {
-            self.follow(&mut node, VolumeReport::Ready, stored).await?;
-            self.stop_tasks().await?;
-            // Record the volumes that keep the old content before the node proceeds, because the node can complete the
-            // restore even after this job has failed.
-            self.record(JobStep::Keep { began_at }).await;
-        }
-        node.proceed().await?;
-        self.follow(&mut node, VolumeReport::Done, stored).await?;
-        Ok(JobStep::Finish { copied_at: self.host.now() })
-    }
-
-    async fn record_progress(&self, sent_bytes: u64, total_bytes: u64, recorded_at: &mut Instant) {
+    pub(super) async fn record_progress(&self, sent_bytes: u64, total_bytes: u64, recorded_at: &mut Instant) {
         if recorded_at.elapsed() >= PROGRESS_PERIOD {
             self.record(JobStep::Progress { sent_bytes, total_bytes }).await;
             *recorded_at = Instant::now();

@@ -1,11 +1,12 @@
 //! Carries out one job that copies volumes, and reports its steps to the control loop.
 //!
-//! `transfer` sends the orders of a move, a clone or a standby copy to its nodes. `backup` does this for backups and restores.
+//! `transfer` sends the orders of a move, a clone or a standby copy to its nodes. `backup` and `restore` do the same.
 //! The nodes discard their work when the streams of the orders end, so a failed or cancelled job needs no cleanup.
 //!
 //! Not here: the rules and the state of the jobs (`control::volumes`).
 
 mod backup;
+mod restore;
 mod transfer;
 
 use std::sync::Arc;

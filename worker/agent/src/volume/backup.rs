@@ -171,18 +171,10 @@ impl VolumeExchange {
         order: &mut TransportStream,
     ) -> OrderResult<u64> {
         let progress = SendProgress::default();
-        // A command can be silent for a long time, for example while a database builds an index.
-        let waiting = async {
-            for _ in 0..COMMAND_TIME_MAX.as_secs() {
-                progress.steps.fetch_add(1, Relaxed);
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-            OrderResult::<()>::Err(refused("the command did not end within a day"))
-        };
         let stop = async {
             tokio::select! {
                 error = failed => Err(error.into()),
-                ended = supervise(waiting, &progress, order) => ended,
+                ended = supervise(count_seconds::<()>(&progress), &progress, order) => ended,
             }
         };
         match self.engine.run_in_task(command, input, output, &progress.sent_bytes, stop).await? {
@@ -207,6 +199,27 @@ pub(super) async fn supervise<T>(
         error = cancelled(&mut order.recv) => Err(error),
         failed = progress.report(&mut order.send) => failed.and(Err(refused("the order has ended"))),
     }
+}
+
+/// Like `supervise`, for work that has no progress to report.
+pub(super) async fn supervise_silent<T>(
+    work: impl Future<Output = OrderResult<T>>,
+    order: &mut TransportStream,
+) -> OrderResult<T> {
+    let progress = SendProgress::default();
+    tokio::select! {
+        result = work => result,
+        failed = supervise(count_seconds(&progress), &progress, order) => failed,
+    }
+}
+
+/// Counts each second as a step. Work can be silent for a long time, for example while a database builds an index.
+async fn count_seconds<T>(progress: &SendProgress) -> OrderResult<T> {
+    for _ in 0..COMMAND_TIME_MAX.as_secs() {
+        progress.steps.fetch_add(1, Relaxed);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Err(refused("the command did not end within a day"))
 }
 
 /// Like `supervise`, for work that blocks. Only returns when its thread has ended, so that its files can be removed.

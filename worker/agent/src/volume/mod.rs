@@ -2,7 +2,8 @@
 //!
 //! - `exchange`: serves the orders of managers. `send`, `receive`: the two sides of a transfer. `replace`: gives several
 //!   volumes their new content together. `inspect`: which data this node has.
-//! - `backup`, `restore`: the orders for backups. `stage`: a consistent local copy. `backup_folder`: a target on this node.
+//! - `backup`, `restore`: the orders for backups. `stage`: a consistent local copy. `import`: turns a dump into files.
+//!   `backup_folder`: a target on this node.
 //!
 //! Not here: access to the files (`folder`), which volumes are copied, and when tasks stop (`manager/control/src/volumes`).
 
@@ -10,6 +11,7 @@ mod backup;
 mod backup_folder;
 mod exchange;
 pub mod fuzz;
+mod import;
 mod inspect;
 mod receive;
 mod replace;

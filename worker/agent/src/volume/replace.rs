@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::folder::handle::unless_missing;
+use crate::folder::handle::{FileHandle, unless_missing};
 use crate::folder::helper::{HelperPacker, remove};
 use crate::folder::pack::PackPass;
 use crate::folder::unpack::FolderUnpacker;
@@ -57,8 +57,24 @@ impl VolumeFolder {
         carry_out(&plan)
     }
 
+    /// Makes the content of another volume, which no container uses, the incoming content.
+    pub fn take_as_incoming(&self, other: &Path) -> io::Result<()> {
+        self.remove_incoming()?;
+        match fs::rename(other, self.incoming()) {
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => self.copy_to_incoming(other)?,
+            // The engine needs the folder to remove the volume.
+            renamed => renamed.and_then(|()| fs::create_dir(other))?,
+        }
+        FileHandle::open(&self.incoming())?.sync_file_system()
+    }
+
+    fn copy_to_incoming(&self, from: &Path) -> io::Result<()> {
+        HelperPacker::new(from).pass(PackPass::Last, &mut FolderUnpacker::create(&self.incoming())?)?;
+        Ok(())
+    }
+
     /// Moves the incoming content into an empty volume. Can be repeated, and deletes nothing after an error.
-    pub fn keep_incoming(&self, kept: &Self) -> io::Result<()> {
+    fn keep_incoming(&self, kept: &Self) -> io::Result<()> {
         // The content first gets the name of the volume `kept`, so that no cleanup removes it as an incoming folder.
         let name = kept.data.parent().and_then(Path::file_name).ok_or(io::ErrorKind::InvalidInput)?;
         let parked = self.data.with_file_name(name);
@@ -130,7 +146,7 @@ fn move_folder(from: &Path, to: &VolumeFolder) -> io::Result<()> {
         // Copy the files if renaming is impossible because the volume is on a separate disk.
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
             to.remove_incoming()?;
-            HelperPacker::new(from).pass(PackPass::Last, &mut FolderUnpacker::create(&to.incoming())?)?;
+            to.copy_to_incoming(from)?;
             fs::rename(to.incoming(), &to.data)?;
         }
         renamed => renamed?,

@@ -1,6 +1,6 @@
 //! Restores a backup. Nothing changes until the whole backup was received, decrypted and checked.
 //!
-//! The previous content is never deleted: it moves into a new volume, or is copied there before a restore command runs.
+//! The previous content is never deleted: it moves into a new volume. Not here: turning a dump into files (`import`).
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, Seek, Write};
@@ -10,19 +10,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use model::object::sensitive::SensitiveBytes;
 use model::object::volume_job::RestoreJob;
 use model::time::Clock;
-use model::wire::backups::{BACKUP_CHUNK_BYTES, RestoredVolume, TaskCommand};
+use model::wire::backups::{RestoredVolume, TaskCommand};
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use system::backup::volume_file;
 use system::clock::SystemClock;
-use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::{info, warn};
 use transport::TransportStream;
 
-use super::backup::{BlockingPipe, ThreadProgress, supervise_thread, temporary_file};
+use super::backup::{ThreadProgress, supervise_thread, temporary_file};
 use super::exchange::{OrderResult, VolumeExchange, folder_of, read_order, refused, report};
 use super::send::await_proceed;
-use super::stage::StageMode;
 use crate::folder::archive::BoundedFile;
 use crate::folder::blocking;
 use crate::folder::extract::extract;
@@ -31,7 +29,7 @@ use crate::folder::unpack::check_space;
 use crate::folder::volume_folder::VolumeFolder;
 
 /// A backup in a temporary file.
-struct ReceivedBackup {
+pub(super) struct ReceivedBackup {
     file: File,
     key: SensitiveBytes,
     job: RestoreJob,
@@ -51,18 +49,16 @@ impl VolumeExchange {
         let names: Vec<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
         let guards = self.lock_all(&names).await?;
         let mut folders = Vec::new();
-        let mut can_be_copied = true;
-        for RestoredVolume { name, kept_as, .. } in volumes {
+        for RestoredVolume { name, kept_as, owner, .. } in volumes {
             let volume = match self.engine.find(name).await? {
                 Some(volume) => volume,
-                None => self.engine.create(name, Default::default()).await?,
+                None => self.engine.create_for(name, owner.as_deref()).await?,
             };
-            can_be_copied &= volume.is_plain;
-            let folder =
-                if command.is_some() { VolumeFolder { data: volume.folder } } else { folder_of(&volume)? };
+            let folder = folder_of(&volume)?;
             if kept_as.is_none() && !folder.is_empty()? {
                 return Err(refused(format!(
-                    "the volume {name} has data that no service has used. Delete it first with `swarm volume rm {name}`"
+                    "the volume {name} on this node has data that no service uses. Select another node with --node, or \
+                     delete the data on its machine with `docker volume rm {name}`"
                 )));
             }
             folders.push(folder);
@@ -70,19 +66,16 @@ impl VolumeExchange {
         let file = receive_file(temporary_file(&folders)?, job.size_bytes, order).await?;
         let backup = Arc::new(ReceivedBackup { file, key, job });
         let restoring = async {
-            let Some(command) = command else {
-                check(backup, folders.clone(), order).await?;
-                await_proceed(order).await?;
-                return self.exchange_content(&names, volumes, &folders).await;
-            };
-            check(backup.clone(), Vec::new(), order).await?;
-            if can_be_copied {
-                self.stage(&names, &folders, StageMode::Pause, order).await?;
-                self.keep_staged(volumes, &folders).await?;
-                report(&mut order.send, &VolumeReport::Kept).await?;
+            match command {
+                Some(command) => {
+                    check(backup.clone(), Vec::new(), order).await?;
+                    await_proceed(order).await?;
+                    self.import(backup, &command, volumes, &folders, order).await?;
+                }
+                None => check(backup, folders.clone(), order).await?,
             }
             await_proceed(order).await?;
-            self.import(backup, &command, order).await
+            self.exchange_content(&names, volumes, &folders).await
         };
         let result = restoring.await;
         // Removing a large folder takes time, during which the service would still be stopped.
@@ -122,13 +115,6 @@ impl VolumeExchange {
         Ok(())
     }
 
-    async fn keep_staged(&self, volumes: &[RestoredVolume], folders: &[VolumeFolder]) -> OrderResult {
-        for (folder, kept) in folders.iter().cloned().zip(self.create_kept(volumes).await?) {
-            blocking(move || kept.map_or(Ok(()), |kept| folder.keep_incoming(&kept))).await?;
-        }
-        Ok(())
-    }
-
     /// Creates the empty volumes for the previous content.
     async fn create_kept(&self, volumes: &[RestoredVolume]) -> OrderResult<Vec<Option<VolumeFolder>>> {
         let mut folders = Vec::new();
@@ -145,42 +131,10 @@ impl VolumeExchange {
         }
         Ok(folders)
     }
-
-    async fn import(
-        &self,
-        backup: Arc<ReceivedBackup>,
-        command: &TaskCommand,
-        order: &mut TransportStream,
-    ) -> OrderResult {
-        let (input, far) = tokio::io::duplex(BACKUP_CHUNK_BYTES);
-        let (sender, ended) = oneshot::channel();
-        let feeding = tokio::task::spawn_blocking(move || {
-            let mut pipe = BlockingPipe(far);
-            let copied = backup.open().and_then(|mut content| io::copy(&mut content, &mut pipe));
-            let is_complete = copied.is_ok();
-            let _ = sender.send((copied, pipe)); // the command may have ended
-            is_complete
-        });
-        // The pipe only ends after a success, so that the command never takes a part of the backup for all of it.
-        let failed = async {
-            match ended.await {
-                Ok((Ok(_), pipe)) => drop(pipe),
-                Ok((Err(error), _)) => return error,
-                Err(error) => return io::Error::other(error),
-            }
-            std::future::pending().await
-        };
-        self.run_command(command, input, tokio::io::sink(), failed, order).await?;
-        if feeding.await.map_err(io::Error::from)? {
-            Ok(())
-        } else {
-            Err(refused("the restore command has not read the whole backup from its standard input"))
-        }
-    }
 }
 
 impl ReceivedBackup {
-    fn open(&self) -> io::Result<impl BufRead> {
+    pub fn open(&self) -> io::Result<impl BufRead> {
         (&self.file).rewind()?;
         volume_file::open(&self.file, &self.key, &self.job.backup)
     }

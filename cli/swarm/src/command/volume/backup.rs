@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use system::clock::SystemClock;
 
 use super::backup_content::{self, ContentAction};
+use super::recover::NodeIsOffFlag;
 use super::target::read_key;
 use super::{PATH, job};
 use crate::client::{ApiClient, escape};
@@ -43,13 +44,14 @@ pub struct BackUpVolumeArgs {
 
 /// Replace the data of a volume with a backup
 ///
-/// The service runs until the whole backup was downloaded and checked. Its tasks then stop while the content is replaced.
-/// The output of a backup command goes to the restore command of the running service instead. The previous content is kept
-/// in an outdated volume. The private key does not leave this machine.
+/// The service runs until the new content is complete. A temporary task imports a dump into an empty volume. The tasks then
+/// stop while the content is replaced, and the previous content is kept in an outdated volume. If the node of the volume is
+/// lost, the service continues on another node. The private key does not leave this machine.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   swarm volume restore shop_data --key-file backup.key
+  swarm volume restore shop_data --key-file backup.key --node-is-off
   swarm volume restore test_data BACKUP --key-file backup.key --node node2")]
 pub struct RestoreVolumeArgs {
     /// Name of the volume; a new volume needs --node
@@ -67,6 +69,9 @@ pub struct RestoreVolumeArgs {
     pub allow_privileged_files: bool,
 
     #[command(flatten)]
+    pub confirmation: NodeIsOffFlag,
+
+    #[command(flatten)]
     pub options: BackupJobFlags,
 }
 
@@ -76,7 +81,7 @@ pub struct BackupJobFlags {
     #[arg(long, value_name = "NAME")]
     pub target: Option<String>,
 
-    /// Node of the volume, if replicas on several nodes have a volume with this name
+    /// Node of the volume, if several nodes have one with this name. For a restore, also the node that replaces a lost one
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
 
@@ -159,6 +164,12 @@ pub async fn restore(args: RestoreVolumeArgs, client: &ApiClient) -> anyhow::Res
             human::ago(&backup.created_at, SystemClock.now()).to_lowercase()
         ));
     }
+    if BackupName::parse(&backup.name).is_some_and(|name| name.is_dump) && !args.options.quiet {
+        note(
+            "The dump is imported into an empty volume. Whatever it lacks, such as other databases, will be missing.",
+        );
+    }
+    request.node_is_off = args.confirmation.node_is_off;
     request.file_key = Some(Sensitive::new(BASE64.encode(file_key.reveal())));
     request.backup = backup.name;
     request.target = backup.target;

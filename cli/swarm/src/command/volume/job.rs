@@ -53,6 +53,9 @@ async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<S
                             "The previous content is kept in the volume {name}. Delete it with `swarm volume rm {name}`."
                         ));
                     }
+                    for task in &known.waiting {
+                        note(&printable(&format!("{task}. `swarm doctor` shows how to continue.")));
+                    }
                     return Ok(end.map(|()| known.volumes)?);
                 }
             }
@@ -77,8 +80,10 @@ pub fn describe(job: &VolumeJobStatus) -> String {
             format!("compressing the data: {sent}")
         }
         Finishing if job.kind == Backup => format!("uploading to {target}: {sent} of {total}"),
+        Copying if job.kind == Restore && job.total_bytes == 0 => "preparing".into(),
         Copying if job.kind == Restore => format!("downloading and checking the backup: {sent}"),
-        Stopped | Finishing if job.kind == Restore => "replacing the data".into(),
+        Finishing if job.kind == Restore => format!("importing the dump: {sent}"),
+        Stopped if job.kind == Restore => "replacing the data".into(),
         Done if job.kind == Restore && !job.starting.is_empty() => {
             format!("starting ({})", job.starting.join(", "))
         }

@@ -97,12 +97,8 @@ impl<'a> CauseFinder<'a> {
             }
         }
         let waiting: Vec<&Task> = without_data.iter().filter_map(|slot| slot.wanted).collect();
-        let data = data::missing_data(self.tables, service, &waiting, total).map(|problem| ServiceCause {
-            problem,
-            is_lasting: true,
-            needs_action: true,
-            is_past: false,
-        });
+        let data = data::missing_data(self.tables, service, &waiting, total, self.now)
+            .map(|problem| ServiceCause { problem, is_lasting: true, needs_action: true, is_past: false });
         let running = slots.iter().filter(|slot| slot.runs).count();
         let faults = by_fault
             .into_iter()

@@ -15,6 +15,8 @@ use model::object::{
 use model::random::SeededRandom;
 use store::ProposedChange;
 
+mod lost_node;
+
 use crate::problems::testing::{NOW, TestView, ago};
 use crate::volumes::{JobStep, StoredJob, advance, backup, restore};
 
@@ -220,7 +222,8 @@ fn dump_is_not_restored_into_an_anonymous_volume_inside_the_mount() {
     copy.anonymous.insert("/data/pg".into(), "0a1b".into());
     view.tables.set(copy.id, Some(Arc::new(copy)));
     let job = restore_job(BackupName { is_dump: true, ..name("data/20261101T03", 7) });
-    let refused = restore::start(&view.tables, data(&view), job, NOW, &mut SeededRandom::new(1, "restore"));
+    let refused =
+        restore::start(&view.tables, data(&view), None, job, NOW, &mut SeededRandom::new(1, "restore"));
     assert!(refused.unwrap_err().to_string().contains("db.1 stores /data/pg in an anonymous volume"));
 }
 
@@ -229,7 +232,8 @@ fn dump_in_a_new_cluster_names_the_next_step() {
     let view = cluster(&[]);
     let new = VolumeCopy::new(VolumeCopyId(3), LocalData::Volume("new".into()), NodeId(2));
     let job = restore_job(BackupName { is_dump: true, ..name("new/20261101T03", 7) });
-    let refused = restore::start(&view.tables, Arc::new(new), job, NOW, &mut SeededRandom::new(1, "restore"));
+    let refused =
+        restore::start(&view.tables, Arc::new(new), None, job, NOW, &mut SeededRandom::new(1, "restore"));
     assert!(refused.unwrap_err().to_string().contains("Deploy the service"));
 }
 
@@ -240,11 +244,12 @@ fn restore_stays_on_its_node_and_is_not_repeated_after_it_may_have_changed_data(
     view.tables.set(replica.id, Some(Arc::new(replica)));
     let start = |view: &TestView, volumes: &str| {
         let job = restore_job(name(&format!("{volumes}/20261101T03"), 7));
-        restore::start(&view.tables, data(view), job, NOW, &mut SeededRandom::new(1, "restore"))
+        restore::start(&view.tables, data(view), None, job, NOW, &mut SeededRandom::new(1, "restore"))
     };
     assert!(start(&view, "data~far").unwrap_err().to_string().contains("also contains the volume far"));
     assert!(start(&view, "aa~bb").unwrap_err().to_string().contains("other volumes"));
-    let (changes, id) = start(&view, "data~log").unwrap();
+    let (changes, stored) = start(&view, "data~log").unwrap();
+    let id = stored.job.id;
     write(&mut view, changes);
     assert!(start(&view, "data").unwrap_err().to_string().contains("in progress"));
     step(&mut view, id, JobStep::Stop);
@@ -256,7 +261,8 @@ fn restore_stays_on_its_node_and_is_not_repeated_after_it_may_have_changed_data(
     let mut kept: Vec<_> = kept.map(|copy| copy.data.name()).collect();
     kept.sort();
     assert_eq!(kept, ["data", "log"].map(|name| format!("{name}-replaced-{}", NOW.to_compact())));
-    step(&mut view, id, JobStep::Finishing { total_bytes: 1 });
+    let job = StoredJob::find(&view.tables, id).unwrap().job;
+    view.tables.set(id, Some(Arc::new(model::object::VolumeJob { phase: VolumeJobPhase::Stopped, ..job })));
     assert!(matches!(step(&mut view, id, JobStep::Begin), VolumeJobPhase::Failed { .. }));
     assert_eq!(problems(&view), "restore-failed");
 }

@@ -9,6 +9,7 @@ use model::time::Timestamp;
 use store::Tables;
 
 use super::copies::{recover_all, successor};
+use super::ways_back::ways_back;
 use crate::placement;
 use crate::problems::ProblemView;
 use crate::services::problems::advice::command;
@@ -36,6 +37,7 @@ pub(crate) fn missing_data(
     service: &Service,
     waiting: &[&Task],
     total: usize,
+    now: Timestamp,
 ) -> Option<Problem> {
     let details = |task: &&Task| {
         let (data, node) = placement::awaited_data(tables, task)?;
@@ -44,21 +46,13 @@ pub(crate) fn missing_data(
     };
     let first = waiting.iter().filter_map(details).min_by_key(|waiting| waiting.since)?;
     let reason = placement::awaited_data_text(tables, &first.data, first.node);
-    let name = first.data.name_in_command();
-    let standbys = tables.copies_of(&first.data).filter(|copy| copy.is_standby && copy.node != first.node);
-    let remedy = match standbys.max_by_key(|copy| copy.copied_at) {
-        Some(standby) => {
-            format!("`swarm volume recover {name}` starts it with the standby copy on {}", standby.hostname)
-        }
-        None => format!("`swarm volume release {name}` starts it elsewhere without this data"),
-    };
     let (effect, next) =
         match tables.copy_on(&first.data, first.node).and_then(|copy| successor(tables, copy)) {
             Some(node) => {
                 ("Its machine has joined the cluster again as a new node.".into(), recover_all(tables, node))
             }
             None => (
-                format!("It starts as soon as the node returns. If the node is lost, {remedy}."),
+                ways_back(tables, &first.data, first.node, now),
                 command("Inspect", "swarm volume ls".into()),
             ),
         };
@@ -126,9 +120,10 @@ mod tests {
             |view: &TestView| view.problems(lasting::problems)[0].effect.split('`').nth(1).map(str::to_owned);
         assert_eq!(command(&view).as_deref(), Some("swarm volume release shop"));
         let standby = VolumeCopy::new(VolumeCopyId(1), LocalData::Volume("shop".into()), NodeId(1));
-        view.tables
-            .set(standby.id, Some(Arc::new(VolumeCopy { is_outdated: true, is_standby: true, ..standby })));
-        assert_eq!(command(&view).as_deref(), Some("swarm volume recover shop"));
+        let standby =
+            VolumeCopy { is_outdated: true, is_standby: true, copied_at: Some(ago(400)), ..standby };
+        view.tables.set(standby.id, Some(Arc::new(standby)));
+        assert_eq!(command(&view).as_deref(), Some("swarm volume recover shop --node-is-off"));
         let mut service = Service::clone(view.tables.services.get(ServiceId(1)).unwrap());
         let mount = Mount { source: "x; reboot".into(), ..Mount::default() };
         Arc::make_mut(&mut service.current.spec).task.container.mounts = vec![mount];

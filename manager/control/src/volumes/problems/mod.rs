@@ -6,6 +6,7 @@ pub(crate) mod copied_files;
 mod copies;
 pub(crate) mod data;
 mod labels;
+mod ways_back;
 mod writers;
 
 use model::engine_api::problem::Problem;

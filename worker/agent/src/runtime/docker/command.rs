@@ -19,8 +19,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
+use super::NamedVolumes;
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
-use super::{NamedVolumes, container_list, names};
 use crate::runtime::{CommandResult, RunError};
 
 /// Maximum size of the output that is kept of a command in a container. If the output is longer, only its end is kept.
@@ -81,11 +81,9 @@ impl NamedVolumes {
         moved: &AtomicU64,
         stop: impl Future<Output = T>,
     ) -> Result<Result<CommandResult, T>, EngineCallError> {
-        let found =
-            container_list::list_filtered(&self.engine, names::filter(self.node, Some(command.task))).await?;
         let missing =
             || EngineCallError::Refused { status: NOT_FOUND, message: "the task has no container".into() };
-        let container = found.into_iter().find_map(|found| found.id).ok_or_else(missing)?;
+        let container = self.task_container(command.task).await?.ok_or_else(missing)?;
         let config = ExecConfig {
             // The first line is the ID of the process group, in which each command of the engine starts.
             cmd: Some(["sh", "-c", r#"echo $$; exec sh -c "$0""#, &command.line].map(String::from).into()),

@@ -8,6 +8,7 @@
 //!   stacks. `api_sockets`: sockets on which tasks use the API.
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
 //!   `logs`, `frames`: read logs. `log_rotation`: limits their size.
+//! - `importer`: the container in which a dump is restored.
 //! - `docker_socket`: the socket that containers get instead of the engine's.
 //! - `attachment`, `connected`: containers of users on cluster networks. `address`: gives containers their cluster addresses.
 //! - `foreign_writers`, `data_runs`: other containers on the data of a task. `interruption`: whether the engine has stopped a
@@ -62,6 +63,7 @@ pub use self::images::{
     write_metrics as write_image_metrics,
 };
 use self::images::{ImagePuller, LocalImage};
+pub use self::importer::ImporterEnd;
 pub use self::leftovers::{LeftoverScope, LeftoverVolume, list_volumes, remove_leftovers, remove_volumes};
 use self::log_rotation::LogRotation;
 pub use self::named_volumes::{EngineVolume, NamedVolumes};
@@ -99,6 +101,7 @@ mod group;
 mod host;
 mod host_ports;
 mod images;
+mod importer;
 pub(crate) mod inspected_data;
 mod interruption;
 mod isolation;

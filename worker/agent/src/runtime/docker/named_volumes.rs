@@ -11,8 +11,8 @@ use bollard::query_parameters::{
     ListVolumesOptions, ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
 use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
-use model::object::NodeId;
 use model::object::volume::is_anonymous;
+use model::object::{NodeId, TaskId};
 
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::volumes::anonymous_volumes;
@@ -102,6 +102,21 @@ impl NamedVolumes {
         let request = VolumeCreateRequest { name: Some(name.into()), labels, ..Default::default() };
         let create = async |client: bollard::Docker| client.create_volume(request).await;
         self.engine.call(EngineCallKind::Change, ENGINE_CALL_TIME_MAX, create).await.map(volume)
+    }
+
+    /// Creates a volume that the tasks of the sandboxed stack `owner` may mount.
+    pub async fn create_for(&self, name: &str, owner: Option<&str>) -> Result<EngineVolume, EngineCallError> {
+        self.create(
+            name,
+            owner.map(|stack| (names::VOLUME_OWNER_LABEL.into(), stack.into())).into_iter().collect(),
+        )
+        .await
+    }
+
+    /// Returns the ID of the container of a task.
+    pub async fn task_container(&self, task: TaskId) -> Result<Option<String>, EngineCallError> {
+        let found = container_list::list_filtered(&self.engine, names::filter(self.node, Some(task))).await?;
+        Ok(found.into_iter().find_map(|found| found.id))
     }
 
     /// Removes a volume with its data. The engine refuses this while any container mounts the volume.

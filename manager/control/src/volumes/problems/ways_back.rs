@@ -1,0 +1,104 @@
+//! Lists the commands with which a task continues if the node of its data is lost.
+
+use model::object::backup_target::BackupLocation;
+use model::object::{LocalData, NodeId, VolumeCopy};
+use model::time::{Timestamp, duration_in_words};
+use store::Tables;
+
+use crate::volumes::backup;
+
+struct WayBack {
+    /// Time of the data with which the task would start.
+    time: Timestamp,
+    command: String,
+    source: &'static str,
+}
+
+/// Returns the effect of the problem: the newest data comes first, and the start without data last.
+pub(super) fn ways_back(tables: &Tables, data: &LocalData, node: NodeId, now: Timestamp) -> String {
+    let name = data.name_in_command();
+    let lost = tables.copy_on(data, node);
+    let standbys = tables.copies_of(data).filter(|copy| {
+        let is_same_data = lost.is_none_or(|lost| lost.history() == copy.history());
+        copy.is_standby && is_same_data && !tables.is_lost(copy.node)
+    });
+    let recovery = standbys.filter_map(|copy| copy.copied_at).max().map(|time| WayBack {
+        time,
+        command: format!("swarm volume recover {name} --node-is-off"),
+        source: "a standby copy",
+    });
+    let mut ways = Vec::from_iter(recovery.into_iter().chain(lost.and_then(|copy| restore(tables, copy))));
+    ways.sort_by_key(|way| std::cmp::Reverse(way.time));
+    let describe = |WayBack { time, command, source }: &WayBack| {
+        format!("`{command}` uses {source} from {} ago. ", duration_in_words(now.since(*time)).to_lowercase())
+    };
+    let condition = match tables.nodes.get(node) {
+        Some(_) => "It starts as soon as the node returns. If the machine is lost and turned off",
+        None => "If the machine is turned off",
+    };
+    let with_data: String = ways.iter().map(describe).collect();
+    format!("{condition}: {with_data}`swarm volume release {name}` starts it elsewhere without this data.")
+}
+
+/// Returns `None` if the copy has no backup, or if the target is lost, too.
+fn restore(tables: &Tables, copy: &VolumeCopy) -> Option<WayBack> {
+    let target = copy.backups.last_target.as_ref()?;
+    if let BackupLocation::Folder { node, .. } = backup::target(tables, target).ok()?.location
+        && tables.is_lost(node)
+    {
+        return None;
+    }
+    let mut command = format!("swarm volume restore {} --node-is-off", copy.data.name_in_command());
+    if tables.copies_of(&copy.data).any(|other| !other.is_outdated && other.node != copy.node) {
+        command += &format!(" --node {}", copy.node);
+    }
+    if *target != backup::policy_or_default(tables, copy).target {
+        command += &format!(" --target {target}");
+    }
+    Some(WayBack { time: copy.backups.last_at?, command: command + " --key-file FILE", source: "a backup" })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::object::VolumeCopyId;
+    use model::object::backup_target::BackupTarget;
+
+    use super::*;
+    use crate::problems::testing::{NOW, TestView, ago};
+
+    #[test]
+    fn newest_data_comes_first_and_the_empty_start_last() {
+        let data = LocalData::Volume("shop".into());
+        #[rustfmt::skip]
+        let cases = [ // age of the standby copy, node of the target, expected parts of the text
+            (120,   1, &["recover shop", "2 minutes ago", "restore shop", "5 hours ago", "release shop"][..]),
+            (86400, 1, &["restore shop", "5 hours ago", "recover shop", "24 hours ago", "release shop"]),
+            (120,   2, &["recover shop", "2 minutes ago. `swarm volume release shop"]),
+        ];
+        for (standby_age, target_node, expected) in cases {
+            let mut view = TestView::new(1, 2);
+            let location = BackupLocation::Folder { node: NodeId(target_node), path: "/backup".into() };
+            let target = BackupTarget { public_key: String::new(), location, keep_days: 0 };
+            view.fail(2, ago(60))
+                .cluster(|cluster| drop(cluster.backup_targets.insert("default".into(), target)));
+            let mut lost = VolumeCopy::new(VolumeCopyId(1), data.clone(), NodeId(2));
+            lost.backups.last_at = Some(ago(5 * 3_600));
+            lost.backups.last_target = Some("default".into());
+            let standby = VolumeCopy {
+                is_outdated: true,
+                is_standby: true,
+                copied_at: Some(ago(standby_age)),
+                inherited_history: Some(lost.history()),
+                ..VolumeCopy::new(VolumeCopyId(2), data.clone(), NodeId(3))
+            };
+            for copy in [lost, standby] {
+                view.tables.set(copy.id, Some(Arc::new(copy)));
+            }
+            let text = ways_back(&view.tables, &data, NodeId(2), NOW);
+            let positions: Vec<_> = expected.iter().map(|part| text.find(part)).collect();
+            assert!(positions[0].is_some() && positions.is_sorted(), "{text}");
+        }
+    }
+}
