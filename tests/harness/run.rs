@@ -53,9 +53,15 @@ docker ps -aq --filter "label=swarm-test=$3" | xargs -r docker rm -f
 sed -i '/^$/d' "$1/nodes"
 docker network ls --format '{{.ID}} {{.Label "com.docker.swarm.node.id"}}' | grep -F -f "$1/nodes" | cut -d ' ' -f 1 |
   xargs -r docker network rm
-nft list tables | grep -F -f "$1/nodes" | while read -r _ family table; do
-  nft delete table "$family" "$table"
-done
+# Some rules only contain the name of the node's bridge, with the start of its ID. Each table that is left behind slows down
+# all later calls of nft, until tasks no longer start in time.
+cut -c 1-12 "$1/nodes" >"$1/bridges"
+if [ -s "$1/bridges" ]; then
+  nft list tables | grep -F -f "$1/bridges" | sed 's/^/delete /' | nft -f -
+  for table in filter mangle; do
+    iptables -w -t $table -S | grep -F -f "$1/bridges" | sed 's/^-A/-D/' | xargs -r -L 1 iptables -w -t $table
+  done
+fi
 for namespace in $(ip netns list 2>/dev/null | awk '{print $1}' | grep -- "^$2-"); do
   ip netns delete "$namespace"
 done
