@@ -10,15 +10,15 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::io::AsyncWriteExt;
 
-use crate::cluster::{TestCluster, options};
+use crate::cluster::{SOON, TestCluster, options};
 use crate::docker::{DockerCommand, ProgramOutput};
 use crate::node::TestDaemon;
 use crate::services::{IMAGE, TEST_LABEL, TestRuntime};
 use crate::wait::wait_until;
 use crate::{binary, run};
 
-/// Time limit for a command line. No command in a table waits for more than a few tasks.
-const LINE_DEADLINE: Duration = Duration::from_secs(90);
+/// Time limit for a command line. A deployment starts several containers one after the other.
+const LINE_DEADLINE: Duration = SOON;
 
 pub struct CommandRow {
     line: &'static str,
