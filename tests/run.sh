@@ -30,7 +30,7 @@ needs Landlock a_confined_process_can_only \
 needs 'core dumps' daemon_writes_no_core_dump 'ulimit -c unlimited && grep . /proc/sys/kernel/core_pattern'
 needs 'the kernel module nft_meta_bridge' containers_are_isolated_without_the_rule \
   "unshare --net nft 'add table bridge t; add chain bridge t c; add rule bridge t c meta ibrname x'"
-needs SeaweedFS scheduled_backup_to_s3 'command -v weed'
+needs SeaweedFS '/scheduled_backup_to_s3|restored_over_ssh/' 'command -v weed'
 needs actionlint passes_actionlint 'command -v actionlint'
 needs keepalived entry::speed:: 'command -v keepalived'
 needs Traefik '/(stacks|tools)::traefik::/' 'command -v traefik'

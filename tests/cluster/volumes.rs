@@ -6,6 +6,7 @@ mod copies;
 mod hostile;
 mod identity;
 mod leases;
+mod lost_cluster;
 mod postgres;
 mod restores;
 mod s3_server;

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Functions for lifecycle.sh: three servers, and a laptop that has SSH access, a download server and its own signing keys.
+# Functions for lifecycle.sh and restore.sh: three servers, and a laptop that has SSH access, a download server and its own signing keys.
 
 machines() { "$MACHINES" "$@"; }
 on() { machines ssh "$@"; }
@@ -147,4 +147,23 @@ ip -brief address | cut -d ' ' -f 1 | cut -d @ -f 1
 ip rule
 ip route | cut -d ' ' -f 1-3
 END
+}
+
+clean_up() {
+  ip netns pids "$GROUP-switch" | xargs --no-run-if-empty kill -KILL 2>/dev/null || true
+  machines down
+  rm -rf "$folder"
+}
+
+# run_steps FUNCTION…: runs the steps in a new folder. With KEEP=1, the machines keep running afterwards.
+run_steps() {
+  folder=$(mktemp -d)
+  cd "$folder"
+  trap 'rm -f load; if [ -n "${KEEP:-}" ]; then echo "The laptop is in $folder."; else clean_up; fi' EXIT
+  trap '((BASH_SUBSHELL)) || fail "$BASH_COMMAND in ${FUNCNAME[*]}"' ERR
+  for name in "$@"; do
+    step "${name//_/ }"
+    "$name"
+  done
+  step passed
 }

@@ -266,23 +266,9 @@ package_works_with_dpkg_alone() {
   is_unchanged 2
 }
 
-clean_up() {
-  ip netns pids "$GROUP-switch" | xargs --no-run-if-empty kill -KILL 2>/dev/null || true
-  machines down
-  rm -rf "$folder"
-}
-
 [ $# -gt 0 ] || set -- installation_needs_consent interrupted_installation_is_removed \
   first_server closed_port_changes_nothing https commands_can_be_repeated \
   commands_work_without_the_first_server invalid_releases_are_refused crashing_program program_that_never_joins \
   upgrade_under_load undo_under_load power_failure_during_an_upgrade upgrade_with_autolock \
   uninstall_leaves_only_volumes script_installs_and_joins ${RELEASE:+package_works_with_dpkg_alone}
-folder=$(mktemp -d)
-cd "$folder"
-trap 'rm -f load; if [ -n "${KEEP:-}" ]; then echo "The laptop is in $folder."; else clean_up; fi' EXIT
-trap '((BASH_SUBSHELL)) || fail "$BASH_COMMAND in ${FUNCNAME[*]}"' ERR
-for name in prepare "$@"; do
-  step "${name//_/ }"
-  "$name"
-done
-step passed
+run_steps prepare "$@"

@@ -12,6 +12,7 @@ use api::{ClusterControl, RestoreOptions};
 use control::services::unconfirm_copies;
 use model::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
 use model::limits::PROPOSAL_CHANGES_MAX;
+use model::object::backup_target::BackupLocation;
 use model::object::node::ManagerRecord;
 use model::object::{
     Cluster, Node, NodeAvailability, NodeId, NodeRole, NodeSpec, NodeState, NodeStateReason,
@@ -34,12 +35,14 @@ pub async fn restore(
     restore: RestoreOptions,
     addresses: NodeAddresses,
 ) -> anyhow::Result<Arc<RunningNode>> {
-    let RestoreOptions { meta, tables, availability, .. } = restore;
+    let RestoreOptions { meta, tables, availability, origin, .. } = restore;
     let cluster = tables.cluster().context("the backup contains no cluster")?.clone();
     let now = setup.clock.now();
     let random = &mut SystemRandom;
     let advertised = addresses.advertise.to_string();
-    let known = tables.nodes.iter().find(|node| is_at(node, &advertised)).map(|node| node.id);
+    // A new machine can have the address of a lost one, but does not have its data.
+    let known =
+        tables.nodes.iter().find(|node| origin.is_none() && is_at(node, &advertised)).map(|node| node.id);
     let node = known.unwrap_or_else(|| NodeId::generate(random));
     let stored = identity(&cluster, node, now)?;
     let keys = stored.data_keys.clone().context("the new manager has no data key")?;
@@ -55,6 +58,7 @@ pub async fn restore(
         &tables,
         node,
         availability,
+        origin,
         ManagerRecord { raft_id, addr: addr.clone() },
     );
     let amend: Vec<Proposal> = changes
@@ -118,6 +122,7 @@ fn changes_for_restored_cluster(
     tables: &Tables,
     me: NodeId,
     availability: Option<NodeAvailability>,
+    origin: Option<(String, BackupLocation)>,
     record: ManagerRecord,
 ) -> Vec<ProposedChange> {
     let mut changes = Vec::new();
@@ -125,6 +130,14 @@ fn changes_for_restored_cluster(
         let mut cluster = Cluster::clone(cluster);
         cluster.next_raft_id = record.raft_id.saturating_add(1);
         cluster.restored_by = record.raft_id;
+        if let Some((name, mut location)) = origin {
+            if let BackupLocation::Folder { node, .. } = &mut location {
+                *node = me;
+            }
+            // The credentials and the address of the target can have changed since the backup.
+            cluster.backup_targets.entry(name.clone()).and_modify(|target| target.location = location);
+            cluster.restoring_from = Some(name);
+        }
         changes.push(ProposedChange::Cluster(ObjectWrite::update(cluster)));
     }
     // Drop the reboots and node replacements that the backup contains. A machine may have been replaced since the

@@ -91,6 +91,14 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         client::block_on(command::init::run_over_ssh(args.clone(), machine.clone()))?;
         return Ok(ExitCode::SUCCESS);
     }
+    if let Command::Cluster(command) | Command::Swarm { command } = &arguments.command
+        && let ClusterCommand::Restore(args) = &**command
+        && args.target.is_selected()
+        && !args.operands.is_empty()
+    {
+        client::block_on(command::restore::lost_cluster::run_over_ssh(args))?;
+        return Ok(ExitCode::SUCCESS);
+    }
     match arguments.command {
         #[cfg(target_os = "linux")]
         Command::Daemon(args) => return run_daemon(*args, selection),

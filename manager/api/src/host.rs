@@ -21,6 +21,7 @@ use model::engine_api::problem::Problem;
 use model::engine_api::system::{DebugInfo, GossipMember, LocalNodeState, RaftStatus};
 use model::error_chain::Report;
 use model::identity::UnlockKey;
+use model::object::backup_target::BackupLocation;
 use model::object::cluster::{Authority, ExternalAuthority};
 use model::object::container_networks::NetworkedContainer;
 use model::object::http::AcmeAccount;
@@ -422,6 +423,9 @@ pub struct RestoreOptions {
     pub availability: Option<NodeAvailability>,
     pub meta: BackupMeta,
     pub tables: Tables,
+    /// Name and current location of the backup target, if all machines are lost. A folder is on this node, whose ID is not
+    /// known yet.
+    pub origin: Option<(String, BackupLocation)>,
 }
 
 /// Options of a valid `POST /swarm/join` request. If an address is empty, the node selects it.

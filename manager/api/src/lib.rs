@@ -8,6 +8,7 @@
 //! - `server`: listeners on the Unix socket and on TCP, and their limits
 //! - `router`: handles one request; `routes`: the table of all endpoints
 //! - `cluster_view`: containers, images and volumes of all nodes, on a second socket
+//! - `recovery`: backs up the cluster to a backup target, and restores a lost cluster from it
 //! - `overview`: combines several resources for the dashboard
 //! - `cluster`, `service`, `network`, `payload`, `image`, `stack`, `events`, `logs`, `volume`: one folder
 //!   or file per resource, with handlers and pure rules; `port_forward`: forwards connections to ports of tasks
@@ -49,6 +50,7 @@ mod overview;
 mod payload;
 mod port_forward;
 mod process;
+mod recovery;
 mod responder;
 mod router;
 mod routes;
@@ -80,6 +82,7 @@ pub use http::json as request_json;
 pub use payload::rotation as rotation_rules;
 pub use payload::rules::check_data;
 pub use process::ProcessTaskServer;
+pub use recovery::backup::BackupManager;
 pub use server::{ApiServer, TaskListener, serve};
 pub use stack::offline::check_stack;
 pub use stack::plan as stack_rules;

@@ -24,7 +24,7 @@ use super::network::{containers, handlers as networks};
 use super::payload::handlers as payloads;
 use super::service::{explain, handlers as services, jobs, tasks};
 use super::stack::{handlers as stacks, shares};
-use super::{blobs, events, image as images, logs, overview, port_forward, volume};
+use super::{blobs, events, image as images, logs, overview, port_forward, recovery, volume};
 
 type Handler = for<'a> fn(&'a ApiContext, ApiCall) -> BoxFuture<'a, ApiResult>;
 
@@ -227,6 +227,10 @@ routes! {
     DELETE "swarm/x/reboot"                Admin    Always   Request reboot::cancel;
     GET    "swarm/x/backup"                Admin    Always   Request backup::take;
     POST   "swarm/x/restore"               Admin    Always   Handler backup::restore;
+    POST   "swarm/x/restore/plan"          Admin    Always   Handler recovery::restore::plan;
+    POST   "swarm/x/restore/target"        Admin    Always   Handler recovery::restore::start;
+    GET    "swarm/x/recovery"              Admin    Rejected Request recovery::remaining;
+    POST   "swarm/x/recovery/finish"       Admin    Always   Request recovery::finish;
     POST   "swarm/x/rotate-data-keys"      Admin    Always   Request membership::rotate_data_keys;
     GET    "swarm/x/upgrade"               Viewer   Rejected Request upgrade::status;
     POST   "swarm/x/upgrade/finish"        Admin    Always   Request upgrade::finish;
@@ -426,6 +430,7 @@ mod tests {
                 POST swarm/unlock, DELETE nodes/n, POST networks/n/connect, POST networks/n/disconnect, POST containers/c/start, \
                 GET containers/c/attach/ws, GET swarm/x/debug, \
                 POST swarm/x/jobs, POST swarm/x/lab/cut, POST swarm/x/lab/heal, GET swarm/x/backup, POST swarm/x/restore, \
+                POST swarm/x/restore/plan, POST swarm/x/restore/target, GET swarm/x/recovery, POST swarm/x/recovery/finish, \
                 POST swarm/x/rotate-data-keys, GET swarm/x/client-certs, POST swarm/x/client-certs, \
                 GET swarm/x/images, POST swarm/x/images/push, DELETE swarm/x/images/team/shop:1, \
                 POST swarm/x/images/built, GET swarm/x/disks, GET swarm/x/nodes/n/program, POST swarm/x/nodes/n/program, \

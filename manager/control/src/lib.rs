@@ -12,6 +12,7 @@
 //! Not here: waiting and writing (`leader` of the crate `server`), and the I/O that decisions request (the crate `effects`).
 
 pub mod boundary;
+pub mod cluster_backups;
 pub mod control_loop;
 pub mod deployments;
 pub mod domains;
@@ -50,6 +51,7 @@ topic::topics! {
     Scaling: scaling::topic::ScalingControl,
     Rollouts: rollouts::topic::RolloutControl,
     Volumes: volumes::topic::VolumeJobControl,
+    ClusterBackups: cluster_backups::topic::ClusterBackupControl,
     Domains: domains::topic::CertificateControl,
     Maintenance: maintenance::topic::MaintenanceControl,
     Evidence: evidence::topic::EvidenceControl,

@@ -1,6 +1,7 @@
 //! Everything that effects can do with their manager. No method writes to the store.
 
 use control::Tables;
+use control::cluster_backups::ClusterBackupOutcome;
 use futures_util::future::BoxFuture;
 use model::engine_api::problem::Problem;
 use model::object::NodeId;
@@ -17,6 +18,9 @@ pub trait EffectHost: VolumeNodes + 'static {
 
     /// Returns the problems that `swarm doctor` shows.
     fn problems(&self) -> Vec<Problem>;
+
+    /// Writes a backup of the cluster to the target with this name.
+    fn back_up_cluster<'a>(&'a self, target: &'a str) -> BoxFuture<'a, ClusterBackupOutcome>;
 
     /// Opens a stream on which a node accepts one connection to one of its tasks.
     fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>>;

@@ -126,6 +126,12 @@ impl EffectRunner {
                 let listing = Arc::new(list_backups(&*host, &target, &location).await);
                 EffectEvent::BackupsListed { target, listing }
             }),
+            ControlEffect::BackUpCluster(target) => {
+                self.spawn(|steps| async move {
+                    let outcome = host.back_up_cluster(&target).await;
+                    steps.report(EffectEvent::ClusterBackedUp { target, outcome }).await;
+                });
+            }
             ControlEffect::Notify(target) => {
                 self.spawn(|steps| async move {
                     let message = target.queue.first();

@@ -127,6 +127,11 @@ impl Tables {
         self.networks.get(self.indexes.network_by_name(name)?)
     }
 
+    /// Returns `true` until all volumes of a lost cluster are restored (`Cluster::restoring_from`).
+    pub fn is_being_restored(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.restoring_from.is_some())
+    }
+
     /// Finds a network by its full ID or name.
     pub fn network_by_id_or_name(&self, text: &str) -> Option<&Arc<Network>> {
         text.parse().ok().and_then(|id| self.networks.get(id)).or_else(|| self.network_by_name(text))

@@ -155,6 +155,7 @@ prop_compose! {
             next_raft_id,
             managers_changed_at: Timestamp(next_raft_id),
             restored_by: next_raft_id,
+            restoring_from: None,
             address_pools,
             subnet_size: 24,
             data_path_port: 4789,

@@ -2,7 +2,7 @@
 
 use model::object::NodeId;
 use model::object::backup_name::BackupName;
-use model::object::backup_target::BackupLocation;
+use model::object::backup_target::{BackupLocation, S3Location};
 use model::wire::backups::{BACKUPS_LISTED_MAX, BackupOrder, FolderAction};
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::timeout;
@@ -68,6 +68,11 @@ impl<'a> BackupStorage<'a> {
             }
             BackupLocation::S3(location) => StoragePlace::S3(S3Client::new(location).await?),
         }))
+    }
+
+    /// Opens a bucket, which needs no cluster.
+    pub async fn open_bucket(location: &S3Location) -> Result<Self, BackupStorageError> {
+        Ok(Self(StoragePlace::S3(S3Client::new(location).await?)))
     }
 
     /// Returns the backups with their sizes, the oldest first. `prefix` is empty, or a folder with a slash at its end.

@@ -146,7 +146,7 @@ async fn scheduled_backup_to_s3_is_restored_into_a_new_cluster() {
 }
 
 /// Starts a cluster whose only node has an engine of its own.
-async fn single_node() -> VolumeCluster {
+pub async fn single_node() -> VolumeCluster {
     let mut options = options(1, 0);
     let engines = start_engines(&mut options).await;
     let cluster = TestCluster::with_slow_failure_detection(1, options).await.unwrap();
@@ -167,7 +167,7 @@ pub fn has_ended(copy: &Value) -> bool {
 
 impl VolumeCluster {
     /// Returns the path of a new private key.
-    async fn new_key(&self) -> String {
+    pub async fn new_key(&self) -> String {
         let key = run::folder().join("key").display().to_string();
         self.swarm(&format!("volume target keygen {key}"), true).await;
         key

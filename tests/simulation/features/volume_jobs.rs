@@ -36,7 +36,7 @@ impl DataWorld {
         let mut world = ServiceWorld::with_all_features(seed);
         ["n1", "n2", "n3"].into_iter().for_each(|name| world.add_node(name, |_| {}));
         let location = BackupLocation::Folder { node: world.nodes["n1"], path: "/backup".into() };
-        let target = BackupTarget { public_key: String::new(), location, keep_days: 0 };
+        let target = BackupTarget { public_key: String::new(), location, keep_days: 0, cluster: None };
         create_cluster(&mut world, |cluster| cluster.backup_targets = [("default".into(), target)].into());
         world.images.insert("v1".into(), TaskBehaviour { stop: SECOND * 2, ..TaskBehaviour::default() });
         let mut db = spec("db", labels);

@@ -73,7 +73,7 @@ pub struct InspectBackupArgs {
 /// Options that select the key of a backup.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct BackupKeyFlags {
-    /// File with a key that `swarm backup` has generated
+    /// File with a key that `swarm backup` has generated, or with the key of a backup target
     #[arg(long, value_name = "FILE", conflicts_with = "passphrase_file")]
     pub key_file: Option<PathBuf>,
 

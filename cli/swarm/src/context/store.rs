@@ -239,6 +239,22 @@ impl ContextStore {
         Ok(name)
     }
 
+    /// Like `use_cluster`, but replaces the lost machines in the existing context. The key of the backup has proven the origin
+    /// of the cluster.
+    pub fn use_restored_cluster(&self, address: &SshAddress, list: &ManagerList) -> anyhow::Result<String> {
+        let name = self.use_cluster(address, list)?;
+        if self.find(&name)?.host() != address.to_string() {
+            self.remove(&name, true)?;
+            self.create(&name, "", &address.to_string(), &TlsContent::default())?;
+            self.set_current(&name)?;
+        }
+        self.update_machines(&name, |known| {
+            *known = KnownMachines::default();
+            known.learn(&DaemonAddress::Ssh(address.clone()), list)
+        })?;
+        Ok(name)
+    }
+
     fn free_name(&self, wanted: &str) -> String {
         let base = if check_name(wanted).is_ok() { wanted } else { "cluster" };
         let mut names = [base.into()].into_iter().chain((2_u32..).map(|number| format!("{base}-{number}")));

@@ -30,6 +30,7 @@ pub mod payload;
 pub mod problem;
 pub mod program;
 pub mod reboot;
+pub mod recovery;
 pub mod registry;
 pub mod secret_provider;
 pub mod service;

@@ -142,6 +142,12 @@ document! {
         /// Responses contain neither this key nor the secret key.
         pub access_key: String,
         pub secret_key: Option<Sensitive>,
+        /// Key for the backups of the cluster, which the client derives from the private key. Responses do not contain it.
+        pub cluster_key: Option<Sensitive>,
+        /// Schedule for the backups of the cluster, in the syntax of cron.
+        pub cluster_schedule: String,
+        /// In responses: the time of the last backup of the cluster.
+        pub last_cluster_backup_at: String,
     }
 }
 

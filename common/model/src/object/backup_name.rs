@@ -1,15 +1,17 @@
-//! Names of the backups of volumes. Pure.
+//! Names of the files in a backup target: backups of volumes, and of the cluster with its images. Pure.
 //!
 //! A name contains everything that listings and retention need, because the cluster cannot decrypt a backup, and a new
 //! cluster has no records: `shop_data/20261120T030000Z_shop_db.1_00000000000004d2.files.age`.
 
 use std::fmt;
 
+use super::ClusterId;
 use super::volume::is_volume_name;
 use crate::time::Timestamp;
 
 /// Joins the names of volumes that are backed up together. It needs no escaping in URLs, and no volume name contains it.
 const SEPARATOR: &str = "~";
+const CLUSTER_FOLDER: &str = "swarm-cluster";
 const MANUAL: &str = ".manual";
 /// Limit of file systems for each part of a path.
 const PART_BYTES_MAX: usize = 255;
@@ -25,17 +27,63 @@ pub struct BackupName {
     /// `VolumeCopy::history` of the first volume. It differs between replicas, between clusters, and after a service has
     /// started again without its data.
     pub history: u64,
-    /// `true` if the backup contains the output of a command instead of files.
-    pub is_dump: bool,
+    pub content: BackupContent,
     /// `true` if a user has started the backup. Retention never deletes such a backup, and does not count it.
     pub is_manual: bool,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BackupContent {
+    Files,
+    /// The output of a command.
+    Dump,
+    /// The state of a cluster. `user` is the name of the target in this cluster.
+    Cluster,
+    /// An image without a registry. `user` is the digest of its configuration.
+    Image,
+}
+
+impl BackupContent {
+    const ALL: [Self; 4] = [Self::Files, Self::Dump, Self::Cluster, Self::Image];
+
+    fn extension(self) -> &'static str {
+        match self {
+            Self::Files => ".files.age",
+            Self::Dump => ".dump.age",
+            Self::Cluster => ".cluster",
+            Self::Image => ".image",
+        }
+    }
+}
+
 impl BackupName {
+    /// Returns the name for the state or an image of a cluster.
+    pub fn of_cluster(cluster: ClusterId, content: BackupContent, user: String, time: Timestamp) -> Self {
+        let time = Timestamp(time.0 - time.0 % 1_000_000_000);
+        Self {
+            time,
+            volumes: vec![CLUSTER_FOLDER.into()],
+            user,
+            history: cluster.0 as u64,
+            content,
+            is_manual: false,
+        }
+    }
+
+    pub fn is_dump(&self) -> bool {
+        self.content == BackupContent::Dump
+    }
+
+    pub fn is_of_volumes(&self) -> bool {
+        matches!(self.content, BackupContent::Files | BackupContent::Dump)
+    }
+
     /// Returns `None` for all names that `Display` does not create. A valid name cannot leave its folder.
     pub fn parse(text: &str) -> Option<Self> {
         let (folder, file) = text.split_once('/')?;
-        let (rest, kind) = file.strip_suffix(".age")?.rsplit_once('.')?;
+        let without_extension =
+            |content: BackupContent| Some((file.strip_suffix(content.extension())?, content));
+        let (rest, content) = BackupContent::ALL.into_iter().find_map(without_extension)?;
         let manual = rest.strip_suffix(MANUAL);
         let (stamp, rest) = manual.unwrap_or(rest).split_once('_')?;
         let (user, history) = rest.rsplit_once('_')?;
@@ -46,7 +94,7 @@ impl BackupName {
             volumes: folder.split(SEPARATOR).map(Into::into).collect(),
             user: user.into(),
             history: u64::from_str_radix(history, 16).ok()?,
-            is_dump: kind == "dump",
+            content,
             is_manual: manual.is_some(),
         };
         let is_safe = name.volumes.iter().chain([&name.user]).all(|part| is_volume_name(part));
@@ -60,7 +108,7 @@ impl BackupName {
 
     /// Returns `true` if both are scheduled backups of the same data in the same form, so that one can replace the other.
     pub fn is_same_series(&self, other: &Self) -> bool {
-        (&self.volumes, self.history, self.is_dump) == (&other.volumes, other.history, other.is_dump)
+        (&self.volumes, self.history, self.content) == (&other.volumes, other.history, other.content)
             && !self.is_manual
             && !other.is_manual
     }
@@ -69,9 +117,9 @@ impl BackupName {
 impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let stamp = self.time.to_compact();
-        let kind = if self.is_dump { "dump" } else { "files" };
+        let extension = self.content.extension();
         let manual = if self.is_manual { MANUAL } else { "" };
-        write!(f, "{}/{stamp}_{}_{:016x}{manual}.{kind}.age", self.folder(), self.user, self.history)
+        write!(f, "{}/{stamp}_{}_{:016x}{manual}{extension}", self.folder(), self.user, self.history)
     }
 }
 
@@ -85,7 +133,7 @@ mod tests {
         let name = BackupName::parse(text).unwrap();
         assert_eq!(name.time.to_rfc3339(), "2026-11-20T03:04:05Z");
         assert_eq!(
-            (name.volumes.len(), &*name.user, name.history, name.is_dump),
+            (name.volumes.len(), &*name.user, name.history, name.is_dump()),
             (2, "shop_db.1", 1234, true)
         );
         #[rustfmt::skip]

@@ -1,9 +1,14 @@
-//! Places for the backups of volumes. Only admins define them, and labels refer to them by name.
+//! Places for the backups of volumes and of the cluster. Only admins define them, and labels refer to them by name.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::NodeId;
 use super::sensitive::Sensitive;
+use super::volume_job::JobFailure;
+use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupTarget {
@@ -12,6 +17,24 @@ pub struct BackupTarget {
     pub location: BackupLocation,
     /// Number of days for which each backup is kept regardless of the labels, which operators can change.
     pub keep_days: u32,
+    /// `None` if the target was created with only a public key, which cannot authenticate a backup.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cluster: Option<ClusterBackups>,
+}
+
+/// The backups of the cluster's state in one target.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterBackups {
+    /// Encrypts and authenticates these backups. It is derived from the private key, and cannot decrypt backups of volumes.
+    pub key: Sensitive,
+    /// Text of a `CronSchedule`.
+    pub schedule: String,
+    /// Time of the state in the last backup.
+    pub last_at: Option<Timestamp>,
+    /// Set if the last backup has failed, or lacks something.
+    pub failure: Option<JobFailure>,
+    /// The images in the target that no service uses any more, each with the time of the first backup without it.
+    pub unused_images: BTreeMap<String, Timestamp>,
 }
 
 impl BackupTarget {

@@ -63,6 +63,9 @@ pub struct Cluster {
     /// Raft ID of the manager that has last returned the cluster to an earlier state, or 0 if this has never happened.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_by: u64,
+    /// Name of the backup target from which the cluster is being restored. No service starts until its volumes are back.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub restoring_from: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub entry: ClusterEntry,
 }
@@ -98,6 +101,7 @@ impl Cluster {
             job_labels: JobLabelSettings::default(),
             stack_access: StackAccess::default(),
             restored_by: 0,
+            restoring_from: None,
             entry: ClusterEntry::default(),
         }
     }

@@ -252,7 +252,7 @@ mod tests {
         let stored = vec![
             BackupName { history: 2, ..old.clone() },
             BackupName { volumes: vec!["data".into(), "log".into()], ..old.clone() },
-            BackupName { is_dump: true, ..old.clone() },
+            BackupName { content: crate::object::backup_name::BackupContent::Dump, ..old.clone() },
             BackupName { is_manual: true, ..old.clone() },
             backup("1231T03"),
             backup("1117T04"),

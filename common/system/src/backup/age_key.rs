@@ -14,6 +14,8 @@ use age::{DecryptError, Decryptor, Encryptor, Identity, x25519};
 use age_core::format::{FileKey, Stanza};
 use model::object::sensitive::{Sensitive, SensitiveBytes};
 
+use super::BackupKey;
+
 /// Number of bytes at the start of a backup that contain its header. A longer header is invalid.
 pub const AGE_HEADER_BYTES_MAX: u64 = 4 << 10;
 
@@ -63,6 +65,11 @@ impl PrivateBackupKey {
 
     pub fn to_text(&self) -> Sensitive {
         Sensitive::new(self.0.to_string().expose_secret().into())
+    }
+
+    /// Returns the key for the backups of the cluster. The public key does not reveal it, so it also proves their origin.
+    pub fn cluster_key(&self) -> BackupKey {
+        BackupKey::from_secret(self.to_text().reveal().as_bytes())
     }
 
     pub fn public_text(&self) -> String {

@@ -40,6 +40,11 @@ impl BackupKey {
         Self(bytes)
     }
 
+    /// Derives a key from another key, which cannot be computed from the result.
+    pub(super) fn from_secret(secret: &[u8]) -> Self {
+        Self(derive(&[secret], "backups of the cluster"))
+    }
+
     /// Derives a key from a passphrase and a salt. This takes about a second with the default number of `rounds`.
     pub fn from_passphrase(passphrase: &Sensitive, salt: &[u8; 16], rounds: NonZeroU32) -> Self {
         let mut bytes = Zeroizing::new([0; BYTES]);

@@ -5,6 +5,7 @@
 //! - `file`: reads and writes the encrypted pieces as a stream. `meta`: describes the content of the backup.
 //! - `age_key`: the keys and the encryption of backups of volumes, which nodes write without a secret.
 //! - `volume_file`: the file of such a backup. `tar_writer`, `tar_reader`: the archive in a backup of files.
+//! - `image_file`: an image that belongs to a backup of the cluster. `folder`: lists the backups in a folder.
 //!
 //! Backups of the cluster state do not use age: with a passphrase, it needs about 270 MiB of memory.
 //!
@@ -12,7 +13,9 @@
 
 pub mod age_key;
 mod file;
+pub mod folder;
 mod header;
+pub mod image_file;
 mod key;
 mod meta;
 pub mod tar_reader;

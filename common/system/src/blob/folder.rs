@@ -20,6 +20,23 @@ const INCOMPLETE_EXTENSION: &str = "next";
 #[derive(Clone, Debug)]
 pub struct BlobFolder(PathBuf);
 
+/// A file whose writes fail before they fill the disk.
+pub struct TemporaryFile {
+    pub file: File,
+    folder: BlobFolder,
+}
+
+impl Write for TemporaryFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.folder.check_space()?;
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
 impl BlobFolder {
     pub fn new(path: PathBuf) -> Self {
         Self(path)
@@ -50,14 +67,8 @@ impl BlobFolder {
 
     /// Writes a blob atomically, and syncs it to the disk.
     pub fn write(&self, blob: &[u8]) -> io::Result<BlobDigest> {
-        if !self.0.exists() {
-            disk::create_private_dir(&self.0).map_err(io::Error::other)?;
-            self.0.parent().map_or(Ok(()), disk::sync_dir).map_err(io::Error::other)?;
-        }
-        self.check_space()?;
+        let next = self.new_path()?;
         let digest = sha256(blob);
-        // The temporary file has a random name, because several threads can write the same blob at once.
-        let next = self.0.join(format!("{:x}.{INCOMPLETE_EXTENSION}", SystemRandom.next_u64()));
         let written = File::create_new(&next)
             .and_then(|mut file| file.write_all(blob).and_then(|()| file.sync_all()))
             .and_then(|()| fs::rename(&next, self.path(&digest)));
@@ -66,6 +77,24 @@ impl BlobFolder {
             return Err(io::Error::other(format!("cannot write to {}: {error}", self.0.display())));
         }
         disk::sync_dir(&self.0).map(|()| digest).map_err(io::Error::other)
+    }
+
+    /// Creates a file without a name on the disk of the blobs.
+    pub fn temporary_file(&self) -> io::Result<TemporaryFile> {
+        let path = self.new_path()?;
+        let file = File::create_new(&path)?;
+        fs::remove_file(path)?;
+        Ok(TemporaryFile { file, folder: self.clone() })
+    }
+
+    /// Returns a path for an incomplete file. It is random, because several threads can write the same blob at once.
+    fn new_path(&self) -> io::Result<PathBuf> {
+        if !self.0.exists() {
+            disk::create_private_dir(&self.0).map_err(io::Error::other)?;
+            self.0.parent().map_or(Ok(()), disk::sync_dir).map_err(io::Error::other)?;
+        }
+        self.check_space()?;
+        Ok(self.0.join(format!("{:x}.{INCOMPLETE_EXTENSION}", SystemRandom.next_u64())))
     }
 
     pub fn list(&self) -> io::Result<BTreeSet<BlobDigest>> {

@@ -6,4 +6,4 @@
 
 mod folder;
 
-pub use folder::BlobFolder;
+pub use folder::{BlobFolder, TemporaryFile};

@@ -5,6 +5,7 @@
 //! copy in a proxy, a log or a redirected file is therefore useless without the key. The backup contains every write
 //! that was acknowledged before the request. It is written in chunks, as fast as the client reads them.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use hyper::header::HeaderValue;
 use model::engine_api::swarm::InitRequest;
 use model::error_chain::Report;
 use model::limits::{BACKUP_ROUNDS_MAX, BACKUP_ROUNDS_MIN};
+use model::object::project_blobs::BlobDigest;
 use model::object::{NodeId, PayloadKind};
 use model::random::SystemRandom;
 use store::Tables;
@@ -32,9 +34,10 @@ use crate::blobs::needed_blobs;
 use crate::cluster::{backup_blobs, requests};
 use crate::context::{ApiCall, ApiContext};
 use crate::host::{LocalState, RestoreOptions};
+use crate::http::blocking_body::{BodyReader, BodyWriter};
 use crate::http::body::{BoxError, HttpBody};
 use crate::http::error::ApiError;
-use crate::http::response::{self, ApiResult, BodyChunk};
+use crate::http::response::{self, ApiResult};
 
 /// Maximum time between two parts of a backup that a client uploads for a restore.
 const BACKUP_PIECE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -50,8 +53,24 @@ const ROUNDS: &str = "swarm-backup-rounds";
 /// Response header with the names of the configs whose large project files are missing from the backup.
 const INCOMPLETE: &str = "swarm-backup-incomplete";
 
-/// Size of one chunk of the response with the backup.
-const OUT_BYTES: usize = 64 << 10;
+/// The content of a backup.
+pub(crate) struct ClusterState {
+    pub meta: BackupMeta,
+    pub tables: Tables,
+    pub folder: BlobFolder,
+    pub blobs: BTreeSet<BlobDigest>,
+}
+
+impl ClusterState {
+    /// Blocks.
+    pub fn write<W: Write>(&self, out: W, source: KeySource, key: &BackupKey) -> io::Result<W> {
+        let mut writer =
+            BackupWriter::new(out, BackupHeader::new(source, &mut SystemRandom), key, &self.meta)?;
+        write_tables(&self.tables, &mut writer)?;
+        backup_blobs::write(&self.folder, &self.blobs, &mut writer)?;
+        writer.finish()
+    }
+}
 
 pub(crate) async fn take(context: &ApiContext, call: ApiCall) -> ApiResult {
     let key = key(&call)?;
@@ -72,14 +91,9 @@ pub(crate) async fn take(context: &ApiContext, call: ApiCall) -> ApiResult {
     }
     context.tasks.spawn(async move {
         let pieces = sender.clone();
-        let header = BackupHeader::new(source, &mut SystemRandom);
-        let written = tokio::task::spawn_blocking(move || {
-            let out = BackupBodyWriter { sender: pieces, pending: Vec::with_capacity(OUT_BYTES) };
-            let mut writer = BackupWriter::new(out, header, &key, &meta)?;
-            write_tables(&tables, &mut writer)?;
-            backup_blobs::write(&folder, &blobs, &mut writer)?;
-            writer.finish().map(drop)
-        });
+        let state = ClusterState { meta, tables, folder, blobs };
+        let written =
+            tokio::task::spawn_blocking(move || state.write(BodyWriter::new(pieces), source, &key).map(drop));
         let outcome = written.await.unwrap_or_else(|error| Err(io::Error::other(error)));
         if let Err(error) = outcome {
             warn!(error = %Report(&error), "backup failed");
@@ -102,13 +116,7 @@ pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResul
         ..InitRequest::default()
     })?;
     let availability = (!query("availability").is_empty()).then_some(place.availability);
-    let turn = acquire_permit(context)?;
-    match context.host.status().state {
-        LocalState::Inactive | LocalState::Pending => {}
-        LocalState::Active | LocalState::Error(_) | LocalState::Locked => {
-            return Err(ApiError::already_member());
-        }
-    }
+    let turn = begin_restore(context)?;
     let body = call.take_body();
     let (meta, tables) = receive(body, key, context.host.blob_folder()).await?;
     let restore = RestoreOptions {
@@ -118,7 +126,24 @@ pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResul
         availability,
         meta,
         tables,
+        origin: None,
     };
+    create_cluster(context, restore, turn).await
+}
+
+/// Fails if this node cannot restore a backup.
+pub(crate) fn begin_restore(context: &ApiContext) -> Result<OwnedSemaphorePermit, ApiError> {
+    match context.host.status().state {
+        LocalState::Inactive | LocalState::Pending => acquire_permit(context),
+        LocalState::Active | LocalState::Error(_) | LocalState::Locked => Err(ApiError::already_member()),
+    }
+}
+
+pub(crate) async fn create_cluster(
+    context: &ApiContext,
+    restore: RestoreOptions,
+    turn: OwnedSemaphorePermit,
+) -> ApiResult {
     let host = context.host.clone();
     let restored = context.tasks.spawn(async move {
         let _turn = turn; // held until the restore is complete, even if the client disconnects
@@ -163,7 +188,7 @@ fn source(call: &ApiCall) -> Result<KeySource, ApiError> {
     }
 }
 
-fn describe(
+pub(crate) fn describe(
     tables: &Tables,
     term: u64,
     node: Option<NodeId>,
@@ -188,50 +213,16 @@ fn describe(
     }
 }
 
-/// Blocking writer that sends the written bytes as chunks of a response.
-struct BackupBodyWriter {
-    sender: mpsc::Sender<BodyChunk>,
-    pending: Vec<u8>,
-}
-
-impl BackupBodyWriter {
-    /// Sends the buffered bytes as one chunk.
-    fn send(&mut self) -> io::Result<()> {
-        if self.pending.is_empty() {
-            return Ok(());
-        }
-        let bytes = std::mem::replace(&mut self.pending, Vec::with_capacity(OUT_BYTES));
-        self.sender.blocking_send(Ok(bytes.into())).map_err(|_| io::ErrorKind::BrokenPipe.into())
-    }
-}
-
-impl Write for BackupBodyWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = bytes.len().min(OUT_BYTES - self.pending.len());
-        self.pending.extend_from_slice(&bytes[..taken]);
-        if self.pending.len() == OUT_BYTES {
-            self.send()?;
-        }
-        Ok(taken)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.send()
-    }
-}
-
 /// Reads and decrypts a backup from a request body. Only writes its blobs, which a manager deletes if it does not need
 /// them.
-async fn receive(
+pub(crate) async fn receive(
     mut body: HttpBody,
     key: BackupKey,
     blobs: BlobFolder,
 ) -> Result<(BackupMeta, Tables), ApiError> {
     let (sender, pieces) = mpsc::channel::<Result<Bytes, BoxError>>(4);
     let reading = tokio::task::spawn_blocking(move || {
-        open(BackupBodyReader { pieces, current: Bytes::new() }, &key, &mut |blob| {
-            blobs.write(blob).map(drop)
-        })
+        open(BodyReader::new(pieces), &key, &mut |blob| blobs.write(blob).map(drop))
     });
     let arriving = async {
         loop {
@@ -296,26 +287,6 @@ pub(crate) fn open(
     match tables.cluster() {
         Some(_) => Ok((reader.meta().clone(), tables)),
         None => Err(RestoreError::NoCluster),
-    }
-}
-
-/// Blocking reader of a request body that is still arriving.
-struct BackupBodyReader {
-    pieces: mpsc::Receiver<Result<Bytes, BoxError>>,
-    current: Bytes,
-}
-
-impl Read for BackupBodyReader {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        while self.current.is_empty() {
-            match self.pieces.blocking_recv() {
-                None => return Ok(0),
-                Some(piece) => self.current = piece.map_err(io::Error::other)?,
-            }
-        }
-        let length = out.len().min(self.current.len());
-        out[..length].copy_from_slice(&self.current.split_to(length));
-        Ok(length)
     }
 }
 

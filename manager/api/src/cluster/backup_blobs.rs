@@ -18,7 +18,7 @@ const INCOMPLETE_NAMES_MAX: usize = 10;
 
 /// Returns the blobs for a backup, and the names of the configs that lack blobs. A lost blob does not prevent the backup,
 /// because no further backup would be possible as long as an old version of a config refers to the blob.
-pub(super) async fn collect(
+pub(crate) async fn collect(
     control: &dyn ClusterControl,
     tables: &Tables,
     folder: &BlobFolder,

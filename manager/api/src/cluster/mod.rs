@@ -1,7 +1,7 @@
 //! Endpoints of the cluster itself: membership, settings, nodes, backups, client certificates, load and status.
 
 pub(crate) mod backup;
-mod backup_blobs;
+pub(crate) mod backup_blobs;
 pub(crate) mod client_certs;
 pub(crate) mod disks;
 pub(crate) mod domains;
@@ -13,7 +13,7 @@ pub(crate) mod notifications;
 pub(crate) mod program;
 pub(crate) mod reboot;
 pub(crate) mod registries;
-mod requests;
+pub(crate) mod requests;
 pub mod rules;
 pub(crate) mod status;
 pub(crate) mod system;

@@ -255,12 +255,23 @@ impl EngineProxy {
         document: Vec<u8>,
         time_max: Duration,
     ) -> Result<(StatusCode, String), EngineError> {
+        self.post(path, "application/json", full_body(document), time_max).await
+    }
+
+    /// Like `post_json`, for any content.
+    pub async fn post(
+        &self,
+        path: &str,
+        content_type: &str,
+        body: HttpBody,
+        time_max: Duration,
+    ) -> Result<(StatusCode, String), EngineError> {
         let exchange = |source: BoxError| EngineError::Exchange { what: path.into(), source };
         let asking = async {
             let version = self.features().await?.api_version;
             let mut request = Request::post(format!("/v{version}{path}"))
-                .header(CONTENT_TYPE, "application/json")
-                .body(full_body(document))
+                .header(CONTENT_TYPE, content_type)
+                .body(body)
                 .map_err(|error| exchange(error.into()))?;
             mark(request.headers_mut());
             let response = self.connect().await?.send_request(request).await;

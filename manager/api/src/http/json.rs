@@ -20,6 +20,7 @@ use model::engine_api::notification::NotificationTargetRequest;
 use model::engine_api::payload::{PayloadSpec, RotateRequest};
 use model::engine_api::problem::KnownProblemRequest;
 use model::engine_api::reboot::RebootRequest;
+use model::engine_api::recovery::ClusterRestoreRequest;
 use model::engine_api::registry::RegistryLoginRequest;
 use model::engine_api::secret_provider::SecretAnswer;
 use model::engine_api::service::ServiceSpec;
@@ -51,6 +52,7 @@ request_bodies!(
     BackupTargetSpec,
     BlobList,
     ClientCertRequest,
+    ClusterRestoreRequest,
     CreateRequest,
     EntryRequest,
     KnownProblemRequest,

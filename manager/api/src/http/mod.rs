@@ -1,5 +1,6 @@
 //! HTTP building blocks without any knowledge of the cluster: requests, responses, errors and limits.
 
+pub(crate) mod blocking_body;
 pub(crate) mod body;
 pub(crate) mod connection;
 pub mod error;

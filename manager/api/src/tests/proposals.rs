@@ -25,6 +25,7 @@ use crate::routes::{self, ROUTES};
 const WITHOUT_PROPOSAL: &[&str] = &[
     // the daemon of this node
     "swarm/init", "swarm/join", "swarm/leave", "swarm/unlock", "swarm/x/restore", "swarm/x/lab/cut", "swarm/x/lab/heal",
+    "swarm/x/restore/plan", "swarm/x/restore/target",
     // engines
     "networks/*/connect", "networks/*/disconnect", "containers/create", "containers/*/start",
     "commit", "swarm/x/images/push", "swarm/x/images/built", "swarm/x/images/**",
@@ -36,7 +37,8 @@ const WITHOUT_PROPOSAL: &[&str] = &[
 
 /// Endpoints of admins that only propose after real nodes or storage have responded. `cargo tidy` checks that they, too, can
 /// only propose through `context::change`.
-const WITH_REAL_NODES: [&str; 5] = [
+const WITH_REAL_NODES: [&str; 6] = [
+    "swarm/x/recovery/finish",
     "swarm/x/volumes/remove",
     "swarm/x/volumes/restore",
     "swarm/x/volumes/recover-all",
@@ -118,9 +120,10 @@ pub async fn fixture() -> RoleFixture {
         (RootAuthority::generate(NOW).expect("a root CA"), || Sensitive::new("SWMTKN-1-x".into()));
     cluster.authority = Authority::new(root.certificate_pem().into(), root.key_pem(), token(), token());
     let location = BackupLocation::Folder { node: NodeId(id_of(1)), path: "/backups".into() };
-    cluster
-        .backup_targets
-        .insert("default".into(), BackupTarget { public_key: String::new(), location, keep_days: 0 });
+    cluster.backup_targets.insert(
+        "default".into(),
+        BackupTarget { public_key: String::new(), location, keep_days: 0, cluster: None },
+    );
     let mut reboot = Maintenance::new(Default::default(), MaintenanceAction::Reboot([].into()), Vec::new());
     reboot.phase = MaintenancePhase::Failed { at: NOW };
     fixture

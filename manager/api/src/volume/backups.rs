@@ -118,7 +118,8 @@ pub(super) async fn read_target<'a>(
 ) -> Result<(BackupStorage<'a>, Vec<(BackupName, u64)>), ApiError> {
     let target = backup::target(tables, name).map_err(|error| ApiError::not_found(format!("{error:#}")))?;
     let storage = in_time(name, BackupStorage::open(control, &target.location)).await?;
-    let backups = in_time(name, storage.list(prefix)).await?;
+    let mut backups = in_time(name, storage.list(prefix)).await?;
+    backups.retain(|(name, _)| name.is_of_volumes());
     Ok((storage, backups))
 }
 

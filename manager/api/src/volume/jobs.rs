@@ -89,7 +89,7 @@ pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResul
     status.output = redact::output(call.role(), &stored.job.output);
     status.volumes = stored.copies.iter().map(|copy| copy.data.name().into()).collect();
     let restarts_tasks = matches!(stored.job.kind, VolumeJobKind::Move | VolumeJobKind::Restore(_));
-    if restarts_tasks && stored.job.phase == VolumeJobPhase::Done {
+    if restarts_tasks && stored.job.phase == VolumeJobPhase::Done && !view.tables.is_being_restored() {
         add_starting_tasks(&view.tables, &stored.job, &stored.copies, &mut status);
         if let Some(undone) = stored.job.undoes.filter(|_| status.starting.is_empty()) {
             status.phase = VolumeOperationPhase::Failed;

@@ -6,9 +6,13 @@ use std::time::Duration;
 
 use model::engine_api::volume::BackupTargetSpec;
 use model::object::Cluster;
-use model::object::backup_target::{BackupLocation, BackupTarget, S3Location};
+use model::object::backup_target::{BackupLocation, BackupTarget, ClusterBackups, S3Location};
+use model::object::schedule::CronSchedule;
+use model::object::sensitive::Sensitive;
 use model::object::volume::is_volume_name;
+use model::time::Timestamp;
 use store::{ObjectWrite, ProposedChange, Tables};
+use system::backup::BackupKey;
 use system::backup::age_key::PublicBackupKey;
 use volume_io::{BackupStorage, BackupStorageError};
 
@@ -32,6 +36,13 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
             name: name.clone(),
             public_key: target.public_key.clone(),
             keep_days: target.keep_days,
+            cluster_schedule: target.cluster.iter().map(|backups| backups.schedule.as_str()).collect(),
+            last_cluster_backup_at: target
+                .cluster
+                .iter()
+                .flat_map(|backups| backups.last_at)
+                .map(Timestamp::to_rfc3339)
+                .collect(),
             ..BackupTargetSpec::default()
         };
         match &target.location {
@@ -81,7 +92,7 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
 }
 
 /// Waits for an access to a target for as long as a request can take.
-pub(super) async fn in_time<T>(
+pub(crate) async fn in_time<T>(
     name: &str,
     access: impl Future<Output = Result<T, BackupStorageError>>,
 ) -> Result<T, ApiError> {
@@ -101,8 +112,18 @@ fn cluster(tables: &Tables) -> Result<&Cluster, ApiError> {
 }
 
 fn parse(tables: &Tables, spec: &BackupTargetSpec) -> Result<BackupTarget, ApiError> {
-    let BackupTargetSpec { name, public_key, keep_days, node, folder, url, region, access_key, secret_key } =
-        spec.clone();
+    let BackupTargetSpec {
+        name,
+        public_key,
+        keep_days,
+        node,
+        folder,
+        url,
+        region,
+        access_key,
+        secret_key,
+        ..
+    } = spec.clone();
     PublicBackupKey::parse(&public_key).map_err(|error| ApiError::invalid(error.to_string()))?;
     let settings = [&*folder, &url, &region, &access_key, secret_key.as_ref().map_or("", |key| key.reveal())];
     if !is_volume_name(&name) {
@@ -123,5 +144,19 @@ fn parse(tables: &Tables, spec: &BackupTargetSpec) -> Result<BackupTarget, ApiEr
             ));
         }
     };
-    Ok(BackupTarget { public_key, location, keep_days })
+    let cluster =
+        spec.cluster_key.clone().map(|key| cluster_backups(key, &spec.cluster_schedule)).transpose()?;
+    Ok(BackupTarget { public_key, location, keep_days, cluster })
+}
+
+fn cluster_backups(key: Sensitive, schedule: &str) -> Result<ClusterBackups, ApiError> {
+    BackupKey::parse(key.reveal()).map_err(|error| ApiError::invalid(error.to_string()))?;
+    schedule.parse::<CronSchedule>().map_err(|error| ApiError::invalid(error.to_string()))?;
+    Ok(ClusterBackups {
+        key,
+        schedule: schedule.into(),
+        last_at: None,
+        failure: None,
+        unused_images: Default::default(),
+    })
 }

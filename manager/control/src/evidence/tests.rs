@@ -282,7 +282,7 @@ fn last_backup_and_standby_copy_must_exist() {
         volumes: vec!["data".into()],
         user: "web.1".into(),
         history: 1,
-        is_dump: false,
+        content: model::object::backup_name::BackupContent::Files,
         is_manual: false,
     };
     #[rustfmt::skip]
@@ -309,7 +309,7 @@ fn last_backup_and_standby_copy_must_exist() {
         copy.backups.last_target = Some("default".into());
         scene.view.tables.set(copy.id, Some(Arc::new(copy)));
         let location = BackupLocation::Folder { node: NodeId(2), path: "/backups".into() };
-        let target = BackupTarget { public_key: String::new(), location, keep_days: 0 };
+        let target = BackupTarget { public_key: String::new(), location, keep_days: 0, cluster: None };
         scene.view.cluster(|cluster| _ = cluster.backup_targets.insert("default".into(), target));
         assert_eq!(scene.lead(60), expected, "{label}");
     }

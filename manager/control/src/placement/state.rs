@@ -20,6 +20,7 @@ use super::needs::Needs;
 use super::nodes::{NodeIndex, NodeTable, NodeTableVersion, NodeTouch, decrement};
 use super::packing::{default_strategy, packed_tasks};
 use super::preempt::Priorities;
+use crate::volumes::importer::is_importer;
 
 /// Node of each task, free resources of each node, and the tasks that wait for a node.
 #[derive(Clone, Debug, Default)]
@@ -142,7 +143,9 @@ impl PlacementState {
         if let (TaskState::Failed | TaskState::Rejected, Some(node)) = (task.status.state, task.node) {
             self.failures.note((task.service, task.spec), node, task.id, task.status.applied_at);
         }
-        let Some(part) = self.part_of(task) else { return self.forget(task.id) };
+        // Tasks would start without the data of other services, and all of them on the first new node.
+        let awaits_restore = tables.is_being_restored() && !is_importer(tables, task.service);
+        let Some(part) = self.part_of(task).filter(|_| !awaits_restore) else { return self.forget(task.id) };
         let next = Counted { group: self.group_of(tables, task), part };
         let grants = task.granted.as_deref().unwrap_or_default();
         let before = self.tasks.get(&task.id).copied();

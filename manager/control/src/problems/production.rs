@@ -1,14 +1,12 @@
 //! The checklist for production (`swarm doctor --production`): what a cluster lacks to run without attention.
 
-use std::path::Path;
-
 use model::engine_api::problem::Problem;
-use model::object::backup_target::BackupLocation;
 use model::object::{Cluster, VolumeCopy};
 use model::policy::backup::can_be_copied;
 use model::policy::data::LostDataPolicy;
 
 use super::{ProblemView, cluster, sockets};
+use crate::cluster_backups::problems::{is_outside, obstacle_for_cluster, obstacle_for_volume};
 use crate::placement::policy_of;
 use crate::services::problems::advice::command;
 use crate::volumes::backup;
@@ -16,12 +14,17 @@ use crate::volumes::problems::backups;
 
 pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     let Some(settings) = view.tables.cluster() else { return Vec::new() };
-    let of_cluster = [few_managers(view), no_notifications(view), no_entry_address(view, settings)];
-    let of_volumes = view
-        .tables
-        .volume_copies
-        .iter()
-        .map(|copy| no_backup(view, copy).or_else(|| backup_next_to_data(view, copy)));
+    let of_cluster = [
+        few_managers(view),
+        no_notifications(view),
+        no_entry_address(view, settings),
+        no_cluster_backup(view),
+    ];
+    let of_volumes = view.tables.volume_copies.iter().map(|copy| {
+        no_backup(view, copy)
+            .or_else(|| backup_next_to_data(view, copy))
+            .or_else(|| not_restorable(view, copy))
+    });
     of_cluster.into_iter().chain(of_volumes).flatten().chain(sockets::privileged_services(view)).collect()
 }
 
@@ -64,19 +67,36 @@ fn no_entry_address(view: &ProblemView<'_>, settings: &Cluster) -> Option<Proble
     })
 }
 
+fn no_cluster_backup(view: &ProblemView<'_>) -> Option<Problem> {
+    Some(Problem {
+        summary: obstacle_for_cluster(view.tables)?,
+        effect: "After a loss of all machines, `swarm restore` cannot bring the cluster back.".into(),
+        ..missing(view, "no-cluster-backup", "backup", "backups")
+    })
+}
+
+fn not_restorable(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> {
+    Some(Problem {
+        object: backups::problem(copy, "", String::new(), view.now).object,
+        summary: format!(
+            "`swarm restore` cannot bring the data back: {}",
+            obstacle_for_volume(view.tables, copy)?
+        ),
+        effect: "After a loss of all machines, its tasks wait for it.".into(),
+        ..missing(view, "not-restorable", "", "backups")
+    })
+}
+
 fn backup_next_to_data(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> {
     let (_, policy) = backup::policy(view.tables, copy).filter(|(_, policy)| policy.schedule.is_some())?;
-    let BackupLocation::Folder { node, path } = &backup::target(view.tables, &policy.target).ok()?.location
-    else {
-        return None;
-    };
-    let description = view.tables.nodes.get(*node)?.description.as_ref()?;
-    let is_remote = description.network_folders.iter().any(|folder| Path::new(path).starts_with(folder));
-    (*node == copy.node && !copy.is_outdated && !is_remote).then(|| Problem {
-        object: backups::problem(copy, "", String::new(), view.now).object,
-        summary: format!("The backups are stored on {}, like the data itself", copy.hostname),
-        effect: "They are lost together with the machine. Use a target on another node, or in S3.".into(),
-        ..missing(view, "backup-on-same-node", "", "backups")
+    let target = backup::target(view.tables, &policy.target).ok()?;
+    (target.node() == Some(copy.node) && !copy.is_outdated && !is_outside(view.tables, target)).then(|| {
+        Problem {
+            object: backups::problem(copy, "", String::new(), view.now).object,
+            summary: format!("The backups are stored on {}, like the data itself", copy.hostname),
+            effect: "They are lost together with the machine. Use a target on another node, or in S3.".into(),
+            ..missing(view, "backup-on-same-node", "", "backups")
+        }
     })
 }
 
@@ -112,7 +132,8 @@ mod tests {
     use super::*;
 
     fn kinds(view: &TestView) -> Vec<String> {
-        view.problems(problems).into_iter().map(|problem| problem.kind).collect()
+        let kinds = view.problems(problems).into_iter().map(|problem| problem.kind);
+        kinds.filter(|kind| kind != "no-cluster-backup").collect() // tested in `cluster_backups`
     }
 
     #[test]

@@ -15,6 +15,7 @@ use model::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCer
 use model::object::maintenance::NodeReplacement;
 use model::object::{NodeId, NotificationTarget, NotificationTargetId, ServiceId, VolumeJobId};
 
+use crate::cluster_backups::ClusterBackupOutcome;
 use crate::domains::orders::{OrderFailure, RenewalAdvice};
 use crate::evidence::{Observations, TargetListing, UnconfirmedClaims};
 use crate::notifications::notices::Notice;
@@ -34,6 +35,8 @@ pub enum ControlEffect {
     CompareEvidence(Observations),
     /// Reports `EffectEvent::BackupsListed`.
     ListBackups { target: String, location: BackupLocation },
+    /// Writes a backup of the cluster to the target with this name. Reports `EffectEvent::ClusterBackedUp`.
+    BackUpCluster(String),
     /// Sends the oldest message of the target, or a heartbeat. Reports `EffectEvent::Notified`.
     Notify(Arc<NotificationTarget>),
     /// Reports `EffectEvent::ScaleQueried`.
@@ -74,6 +77,10 @@ pub enum EffectEvent {
     BackupsListed {
         target: String,
         listing: Arc<TargetListing>,
+    },
+    ClusterBackedUp {
+        target: String,
+        outcome: ClusterBackupOutcome,
     },
     ProblemsObserved {
         problems: Vec<Problem>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use model::object::backup_name::BackupName;
+use model::object::backup_name::{BackupContent, BackupName};
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::volume::local_data_of_slot;
 use model::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
@@ -65,7 +65,7 @@ pub fn target<'a>(tables: &'a Tables, name: &str) -> anyhow::Result<&'a BackupTa
 
 /// Returns the time of the first scheduled backup that is still missing.
 pub fn scheduled_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
-    if copy.is_outdated || matches!(copy.data, LocalData::Folder(_)) {
+    if copy.is_outdated || matches!(copy.data, LocalData::Folder(_)) || tables.is_being_restored() {
         return None;
     }
     let (service, policy) = policy(tables, copy)?;
@@ -151,7 +151,7 @@ pub fn name(stored: &StoredJob, time: Timestamp) -> anyhow::Result<BackupName> {
         volumes: stored.copies.iter().map(|copy| copy.data.name().into()).collect(),
         user: user.unwrap_or("unused".into()),
         history: first.history(),
-        is_dump: writes_dump(&stored.job.kind),
+        content: if writes_dump(&stored.job.kind) { BackupContent::Dump } else { BackupContent::Files },
         is_manual: matches!(stored.job.kind, VolumeJobKind::Backup { is_scheduled: false, .. }),
     };
     BackupName::parse(&name.to_string())

@@ -46,7 +46,7 @@ impl<'a> DumpImport<'a> {
     /// Returns `None` unless the job restores a dump, and an error if this dump cannot be imported.
     pub fn of(tables: &'a Tables, stored: &StoredJob) -> anyhow::Result<Option<Self>> {
         let VolumeJobKind::Restore(restore) = &stored.job.kind else { return Ok(None) };
-        let is_import = BackupName::parse(&restore.backup).is_some_and(|name| name.is_dump);
+        let is_import = BackupName::parse(&restore.backup).is_some_and(|name| name.is_dump());
         let Some(first) = stored.copies.first().filter(|_| is_import) else { return Ok(None) };
         let with_command = policy(tables, first).and_then(|(service, _)| {
             Some((service, service.spec().policy().backup.restore_command.as_deref()?))
@@ -114,6 +114,11 @@ pub(super) fn remove(tables: &Tables, job: &VolumeJob) -> Option<ProposedChange>
     let is_restore = matches!(job.kind, VolumeJobKind::Restore(_));
     let importer = tables.services.get(service_id(job)).filter(|service| is_restore && !service.removed)?;
     Some(ProposedChange::Service(ObjectWrite::update(Service { removed: true, ..Service::clone(importer) })))
+}
+
+/// Returns `true` if the service is the importer of a restore.
+pub(crate) fn is_importer(tables: &Tables, service: ServiceId) -> bool {
+    tables.volume_jobs.iter().any(|job| service_id(job) == service)
 }
 
 /// Each attempt has its own importer, because an earlier one can contain a part of the dump.

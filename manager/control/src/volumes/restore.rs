@@ -28,14 +28,10 @@ pub fn newest<'a>(
     let name = copy.data.name();
     let candidates: Vec<_> =
         stored.filter(|backup| backup.volumes.iter().any(|volume| volume == name)).collect();
-    if tables.is_lost(copy.node) {
-        // A backup of several volumes has the history of the first one.
-        let histories: Vec<u64> = group(tables, copy).iter().map(|copy| copy.history()).collect();
-        if let Some(own) =
-            candidates.iter().copied().filter(|backup| histories.contains(&backup.history)).max()
-        {
-            return Ok(own);
-        }
+    if tables.is_lost(copy.node)
+        && let Some(own) = newest_own(tables, copy, candidates.iter().copied())
+    {
+        return Ok(own);
     }
     let newest = candidates.iter().copied().max().context("the target has no backup of it")?;
     let has_replicas =
@@ -46,6 +42,17 @@ pub fn newest<'a>(
         );
     }
     Ok(newest)
+}
+
+/// Returns the newest of these backups of the volume that contains the same data as `copy`.
+pub(crate) fn newest_own<'a>(
+    tables: &Tables,
+    copy: &Arc<VolumeCopy>,
+    backups: impl Iterator<Item = &'a BackupName>,
+) -> Option<&'a BackupName> {
+    // A backup of several volumes has the history of the first one.
+    let histories: Vec<u64> = group(tables, copy).iter().map(|copy| copy.history()).collect();
+    backups.filter(|backup| histories.contains(&backup.history)).max()
 }
 
 /// Returns the changes that start a restore of `copy`, which may be a new record. A backup of a single volume can be
@@ -67,13 +74,13 @@ pub fn start(
         target: if tables.is_lost(copy.node) { destination } else { Some(copy.node) },
     };
     let mut stored = new_job(tables, &request, now);
-    if name.is_dump && copy.users.is_empty() {
+    if name.is_dump() && copy.users.is_empty() {
         bail!(
             "the backup is the output of a command, which only its service can read. Deploy the service, and then \
              run `swarm volume restore {} {name}` without --node",
             copy.data.name()
         );
-    } else if name.is_dump {
+    } else if name.is_dump() {
         // A dump stands for all volumes that are backed up together.
         stored.copies = backup::volumes_together(tables, &copy);
         stored.copies.iter().try_for_each(|copy| check_nothing_is_hidden(tables, copy))?;

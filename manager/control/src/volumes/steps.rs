@@ -268,6 +268,8 @@ fn candidates(tables: &Tables, copy: &VolumeCopy) -> Vec<NodeId> {
             std::cmp::Reverse(copied_at),
             has_failed,
             tables.tasks_on_node(*node).filter(|task| task.is_on_node()).count(),
+            // No task runs yet while a cluster is restored.
+            tables.volume_copies.iter().filter(|copy| copy.node == *node && !copy.is_outdated).count(),
         )
     });
     nodes

@@ -41,6 +41,10 @@ pub struct LocalBlobs {
 }
 
 impl LocalBlobs {
+    pub fn folder(&self) -> &BlobFolder {
+        &self.folder
+    }
+
     pub fn new(folder: BlobFolder) -> Arc<Self> {
         Arc::new(Self {
             folder,

@@ -7,6 +7,7 @@ use anyhow::anyhow;
 use api::audit::select::AuditFilter;
 use api::{ApiError, BlobCopies, ClusterControl, ControlError, LogsError};
 use bytes::Bytes;
+use control::cluster_backups::ClusterBackupOutcome;
 use control::history::HistorySubject;
 use control::load::LoadQuery;
 use control::nodes::liveness;
@@ -300,6 +301,11 @@ impl effects::EffectHost for ManagerHandle {
 
     fn problems(&self) -> Vec<Problem> {
         ClusterControl::problems(self)
+    }
+
+    fn back_up_cluster<'a>(&'a self, target: &'a str) -> BoxFuture<'a, ClusterBackupOutcome> {
+        let manager = api::BackupManager { control: self, blobs: self.blobs.folder(), tasks: &self.tasks };
+        Box::pin(manager.back_up(target))
     }
 
     fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {

@@ -1,13 +1,13 @@
 //! A backup target in a folder of this node. Only files with the name of a backup are listed, read or deleted.
 
 use std::fs::{self, DirBuilder, File};
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use model::object::backup_name::BackupName;
-use model::wire::backups::{BACKUPS_LISTED_MAX, FolderAction};
+use model::wire::backups::FolderAction;
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeReport};
+use system::backup::folder;
 use tokio::time::timeout;
 use transport::TransportStream;
 
@@ -16,7 +16,7 @@ use super::exchange::{OrderResult, VolumeExchange, refused, report};
 use super::restore::receive_file;
 use crate::folder::archive::BoundedFile;
 use crate::folder::blocking;
-use crate::folder::handle::{invalid, unless_missing};
+use crate::folder::handle::unless_missing;
 
 impl VolumeExchange {
     pub(super) async fn serve_folder(
@@ -33,7 +33,7 @@ impl VolumeExchange {
         let path = |backup: &str| parse_name(backup).map(|name| top.join(name.to_string()));
         match action {
             FolderAction::List { prefix } => {
-                for (backup, size_bytes) in blocking(move || list(&top, &prefix)).await? {
+                for (backup, size_bytes) in blocking(move || folder::list(&top, &prefix)).await? {
                     report(&mut order.send, &VolumeReport::Stored { backup, size_bytes }).await?;
                 }
                 Ok(())
@@ -84,26 +84,4 @@ impl VolumeExchange {
         });
         Ok(finishing.await???)
     }
-}
-
-fn list(top: &Path, prefix: &str) -> io::Result<Vec<(String, u64)>> {
-    let mut backups = Vec::new();
-    for folder in fs::read_dir(top)? {
-        let folder = folder?;
-        let start = format!("{}/", folder.file_name().display());
-        if !start.starts_with(prefix) || start == "lost+found/" || !folder.file_type()?.is_dir() {
-            continue;
-        }
-        for file in fs::read_dir(folder.path())? {
-            let file = file?;
-            let name = format!("{start}{}", file.file_name().display());
-            let found = unless_missing(file.metadata())?
-                .filter(|found| found.is_file() && BackupName::parse(&name).is_some());
-            backups.extend(found.map(|found| (name, found.len())));
-            if backups.len() > BACKUPS_LISTED_MAX {
-                return Err(invalid("the folder contains too many backups"));
-            }
-        }
-    }
-    Ok(backups)
 }

@@ -1,6 +1,6 @@
 //! `swarm node`: manages the nodes of the cluster.
 
-mod add;
+pub mod add;
 mod df;
 mod drain;
 mod inspect;

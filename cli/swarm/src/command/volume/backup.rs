@@ -1,10 +1,11 @@
 //! `swarm volume backup`, `backups` and `restore`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use model::engine_api::recovery::LostVolume;
 use model::engine_api::volume::{StoredBackup, VolumeRequest};
 use model::object::backup_name::BackupName;
 use model::object::sensitive::Sensitive;
@@ -164,7 +165,7 @@ pub async fn restore(args: RestoreVolumeArgs, client: &ApiClient) -> anyhow::Res
             human::ago(&backup.created_at, SystemClock.now()).to_lowercase()
         ));
     }
-    if BackupName::parse(&backup.name).is_some_and(|name| name.is_dump) && !args.options.quiet {
+    if BackupName::parse(&backup.name).is_some_and(|name| name.is_dump()) && !args.options.quiet {
         note(
             "The dump is imported into an empty volume. Whatever it lacks, such as other databases, will be missing.",
         );
@@ -175,6 +176,32 @@ pub async fn restore(args: RestoreVolumeArgs, client: &ApiClient) -> anyhow::Res
     request.target = backup.target;
     request.allow_privileged_files = args.allow_privileged_files;
     args.options.run(client, "restore", &request).await
+}
+
+/// Restores a volume of a lost cluster, or waits for the restore that an earlier command has started.
+pub async fn restore_lost(
+    client: &ApiClient,
+    volume: &LostVolume,
+    target: &str,
+    key_file: &Path,
+) -> anyhow::Result<()> {
+    if !volume.job.is_empty() {
+        return job::wait(client, &volume.job, false).await.map(drop);
+    }
+    let args = RestoreVolumeArgs {
+        volume: volume.name.clone(),
+        backup: Some(volume.backup.clone()),
+        key_file: key_file.into(),
+        allow_privileged_files: false,
+        confirmation: NodeIsOffFlag { node_is_off: true },
+        options: BackupJobFlags {
+            target: Some(target.into()),
+            node: Some(volume.node.clone()),
+            detach: false,
+            quiet: false,
+        },
+    };
+    restore(args, client).await
 }
 
 pub async fn backups(args: ListBackupsArgs, client: &ApiClient) -> anyhow::Result<()> {

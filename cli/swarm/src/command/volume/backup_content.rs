@@ -67,9 +67,9 @@ fn carry_out(
     let mut content =
         volume_file::open(Read::chain(&start[..], file), &key.file_key(&start)?, &name.to_string())?;
     match action {
-        ContentAction::Verify => verify(content, name.is_dump)?,
+        ContentAction::Verify => verify(content, name.is_dump())?,
         ContentAction::Extract => drop(io::copy(&mut content, &mut io::stdout())?),
-        ContentAction::ExtractFile(_) if name.is_dump => bail!("a dump has no files: omit --file"),
+        ContentAction::ExtractFile(_) if name.is_dump() => bail!("a dump has no files: omit --file"),
         ContentAction::ExtractFile(path) => extract_file(content, &path, &mut io::stdout())?,
     }
     Ok(io::stdout().flush()?)

@@ -1,12 +1,12 @@
 //! `swarm volume`: shows which node has the data of services, moves and backs up this data, and continues after the loss of
 //! a node.
 
-mod backup;
+pub mod backup;
 mod backup_content;
 pub mod drain;
 mod job;
 mod recover;
-mod target;
+pub mod target;
 
 use std::collections::BTreeSet;
 

@@ -8,13 +8,15 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::{ArgGroup, Subcommand};
 use model::engine_api::volume::BackupTargetSpec;
+use model::time::Clock;
 use serde_json::{Value, json};
 use system::backup::age_key::{PrivateBackupKey, PublicBackupKey};
+use system::clock::SystemClock;
 use zeroize::Zeroizing;
 
 use crate::client::{ApiClient, escape};
 use crate::output::listing::{ListFlags, Listing};
-use crate::output::{note, print, print_line};
+use crate::output::{human, note, print, print_line};
 use crate::prompt;
 
 /// Number of bytes that are read from a key file. The rest is ignored.
@@ -48,6 +50,7 @@ pub struct KeygenArgs {
 ///
 /// A target is a folder on a node, or an S3 bucket. Volumes use the target named default, unless the label
 /// swarm.backup.target selects another one. The secret key of a bucket is read from the terminal or from STDIN.
+/// With --key-file, the target also gets backups of the cluster, which `swarm restore` needs after a loss of all machines.
 #[derive(Clone, Debug, clap::Args)]
 #[command(group = ArgGroup::new("place").required(true), group = ArgGroup::new("key").required(true), after_help = "\
 Examples:
@@ -57,7 +60,7 @@ pub struct CreateTargetArgs {
     /// Name of the target
     pub name: String,
 
-    /// File with the private key; only its public key is sent
+    /// File with the private key, which does not leave this machine
     #[arg(long, value_name = "FILE", group = "key")]
     pub key_file: Option<PathBuf>,
 
@@ -88,13 +91,17 @@ pub struct CreateTargetArgs {
     /// Keep each backup for at least this number of days, regardless of the label swarm.backup.keep
     #[arg(long, value_name = "DAYS", default_value_t = 3)]
     pub keep_days: u32,
+
+    /// When to back up the cluster, in addition to a backup after each deployment
+    #[arg(long, value_name = "CRON", default_value = "@hourly", conflicts_with = "public_key")]
+    pub cluster_schedule: String,
 }
 
 /// List the places for backups
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Columns for --format:
-  .Name .Location .PublicKey")]
+  .Name .Location .ClusterBackup .PublicKey")]
 pub struct ListTargetsArgs {
     #[command(flatten)]
     pub list: ListFlags,
@@ -117,8 +124,13 @@ pub struct RemoveTargetArgs {
 }
 
 const LISTING: Listing<'_> = Listing {
-    columns: &[("Name", "NAME"), ("Location", "LOCATION"), ("PublicKey", "PUBLIC KEY")],
-    table: "{{.Name}}\t{{.Location}}\t{{.PublicKey}}",
+    columns: &[
+        ("Name", "NAME"),
+        ("Location", "LOCATION"),
+        ("ClusterBackup", "CLUSTER BACKUP"),
+        ("PublicKey", "PUBLIC KEY"),
+    ],
+    table: "{{.Name}}\t{{.Location}}\t{{.ClusterBackup}}\t{{.PublicKey}}",
 };
 
 pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
@@ -155,10 +167,8 @@ fn keygen(path: &Path) -> anyhow::Result<()> {
 }
 
 async fn create(args: CreateTargetArgs, client: &ApiClient) -> anyhow::Result<()> {
-    let public_key = match &args.key_file {
-        Some(file) => read_key(file)?.public_text(),
-        None => args.public_key.unwrap_or_default(),
-    };
+    let key = args.key_file.as_deref().map(read_key).transpose()?;
+    let public_key = key.as_ref().map(PrivateBackupKey::public_text).or(args.public_key).unwrap_or_default();
     // Validate the key locally, so that a private key that was passed by mistake is never sent to the cluster.
     PublicBackupKey::parse(&public_key)?;
     let secret_key = args.s3.as_ref().map(|_| prompt::read_secret("Secret access key: ")).transpose()?;
@@ -174,6 +184,9 @@ async fn create(args: CreateTargetArgs, client: &ApiClient) -> anyhow::Result<()
         keep_days: args.keep_days,
         access_key,
         secret_key,
+        cluster_key: key.map(|key| key.cluster_key().to_text()),
+        cluster_schedule: args.cluster_schedule,
+        last_cluster_backup_at: String::new(),
     };
     client.post(PATH, &spec).await?;
     Ok(print_line(&spec.name)?)
@@ -187,7 +200,8 @@ async fn ls(args: &ListTargetsArgs, client: &ApiClient) -> anyhow::Result<()> {
         } else {
             target.url.clone()
         };
-        json!({ "Name": target.name, "Location": location, "PublicKey": target.public_key })
+        let backup = human::ago(&target.last_cluster_backup_at, SystemClock.now());
+        json!({ "Name": target.name, "Location": location, "ClusterBackup": backup, "PublicKey": target.public_key })
     };
     let rows: Vec<Value> = targets.iter().map(row).collect();
     Ok(print(&LISTING.show(&args.list, args.quiet, &rows)?)?)

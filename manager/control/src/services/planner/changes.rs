@@ -19,6 +19,13 @@ impl Planner {
                 self.dirty.all |= labels(before).unwrap_or_default() != labels(after).unwrap_or_default();
                 self.dirty.placement.needs_rebuild |=
                     default_strategy(before.as_deref()) != default_strategy(after.as_deref());
+                let is_restoring = |cluster: &Option<Arc<Cluster>>| {
+                    cluster.iter().any(|cluster| cluster.restoring_from.is_some())
+                };
+                if is_restoring(before) != is_restoring(after) {
+                    self.check_all();
+                    self.dirty.placement.needs_rebuild = true;
+                }
             }
             AppliedChange::Maintenance { before, after } => {
                 let turn = |stored: &Option<Arc<Maintenance>>| {

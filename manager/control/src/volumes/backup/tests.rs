@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::backup_name::BackupName;
+use model::object::backup_name::{BackupContent, BackupName};
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::container::Mount;
 use model::object::service::JobStatus;
@@ -24,7 +24,7 @@ use crate::volumes::{JobStep, StoredJob, advance, backup, restore};
 fn cluster(labels: &[(&str, &str)]) -> TestView {
     let mut view = TestView::new(1, 2);
     let location = BackupLocation::Folder { node: NodeId(1), path: "/backup".into() };
-    let target = BackupTarget { public_key: String::new(), location, keep_days: 0 };
+    let target = BackupTarget { public_key: String::new(), location, keep_days: 0, cluster: None };
     view.cluster(|cluster| drop(cluster.backup_targets.insert("default".into(), target)));
     view.node(2, |node| node.description.as_mut().unwrap().runtimes = ["docker".into()].into());
     add_service(&mut view, 1, "db", labels, false);
@@ -221,7 +221,7 @@ fn dump_is_not_restored_into_an_anonymous_volume_inside_the_mount() {
     let mut copy = VolumeCopy::new(VolumeCopyId(3), LocalData::anonymous("db", 1), NodeId(2));
     copy.anonymous.insert("/data/pg".into(), "0a1b".into());
     view.tables.set(copy.id, Some(Arc::new(copy)));
-    let job = restore_job(BackupName { is_dump: true, ..name("data/20261101T03", 7) });
+    let job = restore_job(BackupName { content: BackupContent::Dump, ..name("data/20261101T03", 7) });
     let refused =
         restore::start(&view.tables, data(&view), None, job, NOW, &mut SeededRandom::new(1, "restore"));
     assert!(refused.unwrap_err().to_string().contains("db.1 stores /data/pg in an anonymous volume"));
@@ -231,7 +231,7 @@ fn dump_is_not_restored_into_an_anonymous_volume_inside_the_mount() {
 fn dump_in_a_new_cluster_names_the_next_step() {
     let view = cluster(&[]);
     let new = VolumeCopy::new(VolumeCopyId(3), LocalData::Volume("new".into()), NodeId(2));
-    let job = restore_job(BackupName { is_dump: true, ..name("new/20261101T03", 7) });
+    let job = restore_job(BackupName { content: BackupContent::Dump, ..name("new/20261101T03", 7) });
     let refused =
         restore::start(&view.tables, Arc::new(new), None, job, NOW, &mut SeededRandom::new(1, "restore"));
     assert!(refused.unwrap_err().to_string().contains("Deploy the service"));

@@ -80,7 +80,7 @@ mod tests {
         for (standby_age, target_node, expected) in cases {
             let mut view = TestView::new(1, 2);
             let location = BackupLocation::Folder { node: NodeId(target_node), path: "/backup".into() };
-            let target = BackupTarget { public_key: String::new(), location, keep_days: 0 };
+            let target = BackupTarget { public_key: String::new(), location, keep_days: 0, cluster: None };
             view.fail(2, ago(60))
                 .cluster(|cluster| drop(cluster.backup_targets.insert("default".into(), target)));
             let mut lost = VolumeCopy::new(VolumeCopyId(1), data.clone(), NodeId(2));

@@ -79,7 +79,7 @@ fn default_backup_of_a_lost_copy_is_its_own() {
 fn each_attempt_has_its_own_importer_in_the_sandbox_of_the_service() {
     for last in [JobStep::Fail("error".into()), JobStep::Finish { copied_at: NOW }] {
         let mut view = cluster_with_lost_node(&DUMP_LABELS);
-        let dump = BackupName { is_dump: true, ..name("data~log/20261101T03", 1) };
+        let dump = BackupName { content: BackupContent::Dump, ..name("data~log/20261101T03", 1) };
         let id = start(&mut view, 1, None, dump).unwrap();
         let names = [(); 2].map(|()| {
             step(&mut view, id, JobStep::Begin);
