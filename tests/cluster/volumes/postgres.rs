@@ -146,7 +146,7 @@ async fn postgres_is_restored_from_its_dump() {
     let folder = "$(ls -d /usr/lib/postgresql/*/bin | tail -1)";
     let labels = json!({
         "swarm.backup.command": format!("{folder}/pg_dump -h /shared -U postgres -Fc postgres"),
-        "swarm.restore.command": format!("{folder}/pg_restore -h /shared -U postgres -d postgres --single-transaction"),
+        "swarm.restore.command": format!("{folder}/pg_restore -h /shared -U postgres -d postgres --clean --if-exists --single-transaction"),
     });
     test.cluster.client(0).create_service(&postgres(&test).with("Labels", labels)).await.unwrap();
     let (_, key) = test.add_folder_target(test.node_of_task().await).await;

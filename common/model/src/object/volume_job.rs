@@ -95,6 +95,16 @@ pub struct BackupRecord {
     pub failure: Option<JobFailure>,
     /// Set if the last restore has failed.
     pub restore_failure: Option<JobFailure>,
+    /// The backup with which the last restore has replaced the data. It stays usable until the data has a backup of its own.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub restored_from: Option<RestoreOrigin>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreOrigin {
+    pub target: String,
+    /// Text of a `BackupName`.
+    pub backup: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

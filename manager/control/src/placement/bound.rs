@@ -14,6 +14,7 @@ use super::index::NodeRanking;
 use super::nodes::NodeIndex;
 use super::spread::SpreadTree;
 use super::turn::GroupPlacement;
+use crate::nodes::problems::node_reference;
 
 /// Maximum number of nodes for which a waiting task explains why it cannot use their copies.
 const EXCLUSIONS_MAX: usize = 3;
@@ -165,5 +166,15 @@ pub fn describe_split(tables: &Tables, location: &DataLocation) -> String {
     let name = |(data, node): &(LocalData, NodeId)| {
         format!("the {data} is on {}", hostname_of_copy(tables, data, *node))
     };
-    format!("{}, but {}", name(first), name(second))
+    let text = format!("{}, but {}", name(first), name(second));
+    match (&second.0, tables.nodes.get(first.1)) {
+        (LocalData::Volume(_), Some(node)) if tables.is_ready(node.id) && tables.is_ready(second.1) => {
+            format!(
+                "{text}. Move it with `swarm volume move {} --to {}`",
+                second.0.name_in_command(),
+                node_reference(tables, node)
+            )
+        }
+        _ => text,
+    }
 }

@@ -80,8 +80,23 @@ pub fn policy_of(service: &Service, spec: &ServiceSpec, data: &LocalData) -> Los
 /// Returns the data that only the node of this task has, or `None` if the task can be replaced on another node.
 pub fn bound_data(tables: &Tables, task: &Task) -> Option<LocalData> {
     let main = tables.main_task_or_self(task);
-    own_bound_data(tables, main)
-        .or_else(|| tables.member_tasks(main).find_map(|member| own_bound_data(tables, member)))
+    let group = || [main].into_iter().chain(tables.member_tasks(main).map(|member| &**member));
+    // Even if other data is still on the node, the task must not continue there, because its writes would be lost.
+    if group().any(|task| uses_replaced_data(tables, task)) {
+        return None;
+    }
+    group().find_map(|task| own_bound_data(tables, task))
+}
+
+/// Returns `true` if a user has restored, recovered or released a volume of the task while its node was lost.
+fn uses_replaced_data(tables: &Tables, task: &Task) -> bool {
+    let (Some(node), Some(service)) = (task.node, tables.services.get(task.service)) else { return false };
+    let Some(spec) = service.spec_at(task.spec) else { return false };
+    data_of_task(tables, task).iter().any(|data| {
+        matches!(data, LocalData::Volume(_) | LocalData::Folder(_))
+            && policy_of(service, spec, data) == LostDataPolicy::Wait
+            && is_elsewhere(tables, service, task, data, node)
+    })
 }
 
 fn own_bound_data(tables: &Tables, task: &Task) -> Option<LocalData> {

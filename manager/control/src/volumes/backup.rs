@@ -10,7 +10,9 @@ use anyhow::{Context, anyhow, bail};
 use model::object::backup_name::{BackupContent, BackupName};
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::volume::local_data_of_slot;
-use model::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
+use model::object::volume_job::{
+    JobFailure, RestoreJob, RestoreOrigin, VolumeJob, VolumeJobKind, VolumeJobPhase,
+};
 use model::object::{LocalData, Service, Task, TaskState, VolumeCopy, VolumeJobId};
 use model::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy};
 use model::time::Timestamp;
@@ -241,7 +243,13 @@ pub(super) fn record_result(tables: &Tables, stored: &mut StoredJob, at: Timesta
                     record.last_target = Some(target.clone());
                 }
             }
-            VolumeJobKind::Restore(_) => record.restore_failure = job.failure(None, at),
+            VolumeJobKind::Restore(RestoreJob { target, backup, .. }) => {
+                record.restore_failure = job.failure(None, at);
+                if record.restore_failure.is_none() {
+                    record.restored_from =
+                        Some(RestoreOrigin { target: target.clone(), backup: backup.clone() });
+                }
+            }
             VolumeJobKind::Backup { .. }
             | VolumeJobKind::Move
             | VolumeJobKind::Clone { .. }

@@ -52,7 +52,7 @@ impl<'a> DumpImport<'a> {
             Some((service, service.spec().policy().backup.restore_command.as_deref()?))
         });
         let (service, command) = with_command.with_context(|| {
-            format!("the service of the {} needs the label {RESTORE_COMMAND_LABEL}", first.data)
+            format!("no service with the label {RESTORE_COMMAND_LABEL} uses the {}", first.data)
         })?;
         let paths = stored.copies.iter().map(|copy| path_of(tables, service, copy));
         Ok(Some(Self { service, command, paths: paths.collect::<anyhow::Result<_>>()? }))

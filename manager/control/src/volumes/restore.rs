@@ -28,7 +28,7 @@ pub fn newest<'a>(
     let name = copy.data.name();
     let candidates: Vec<_> =
         stored.filter(|backup| backup.volumes.iter().any(|volume| volume == name)).collect();
-    if tables.is_lost(copy.node)
+    if (tables.is_lost(copy.node) || copy.backups.restored_from.is_some())
         && let Some(own) = newest_own(tables, copy, candidates.iter().copied())
     {
         return Ok(own);
@@ -52,7 +52,10 @@ pub(crate) fn newest_own<'a>(
 ) -> Option<&'a BackupName> {
     // A backup of several volumes has the history of the first one.
     let histories: Vec<u64> = group(tables, copy).iter().map(|copy| copy.history()).collect();
-    backups.filter(|backup| histories.contains(&backup.history)).max()
+    let is_origin = |backup: &BackupName| {
+        copy.backups.restored_from.as_ref().is_some_and(|origin| origin.backup == backup.to_string())
+    };
+    backups.filter(|backup| histories.contains(&backup.history) || is_origin(backup)).max()
 }
 
 /// Returns the changes that start a restore of `copy`, which may be a new record. A backup of a single volume can be
@@ -135,9 +138,12 @@ fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> anyhow::Result
     Ok(())
 }
 
-/// Returns the name of the volume that keeps the content of `copy`, or `None` if no task has written to the copy.
-pub fn kept_name(copy: &VolumeCopy, began_at: Timestamp) -> Option<String> {
-    (!copy.users.is_empty()).then(|| format!("{}{REPLACED_INFIX}{}", copy.data.name(), began_at.to_compact()))
+/// Returns the name of the volume that keeps what the restore of `copy` replaces on its target, or `None` if no task has
+/// written there.
+pub fn kept_name(tables: &Tables, job: &VolumeJob, copy: &VolumeCopy, began_at: Timestamp) -> Option<String> {
+    let replaced = tables.copy_on(&copy.data, job.target)?;
+    let has_content = replaced.is_outdated || !replaced.users.is_empty();
+    has_content.then(|| format!("{}{REPLACED_INFIX}{}", copy.data.name(), began_at.to_compact()))
 }
 
 /// Adds the volumes with the previous content to the job, and returns the changes that record them as outdated copies.
@@ -148,20 +154,23 @@ pub(super) fn keep(
     now: Timestamp,
     random: &mut dyn Random,
 ) -> Vec<ProposedChange> {
-    let VolumeJobKind::Restore(job) = &mut stored.job.kind else { return Vec::new() };
+    let target = stored.job.target;
     let mut changes = Vec::new();
     for copy in &stored.copies {
-        let Some(name) = kept_name(copy, began_at) else { continue };
+        let name = kept_name(tables, &stored.job, copy, began_at);
+        let (Some(name), Some(replaced)) = (name, tables.copy_on(&copy.data, target)) else { continue };
         let data = LocalData::Volume(name.clone());
         // The kept volume may be recorded already, because the leader repeats a step whose outcome is unknown.
-        if tables.copy_on(&data, copy.node).is_none() {
+        if let VolumeJobKind::Restore(job) = &mut stored.job.kind
+            && tables.copy_on(&data, target).is_none()
+        {
             job.kept.push(name);
             changes.push(ProposedChange::VolumeCopy(ObjectWrite::create(VolumeCopy {
-                hostname: copy.hostname.clone(),
+                hostname: replaced.hostname.clone(),
                 is_outdated: true,
-                inherited_history: Some(copy.history()),
-                copied_at: Some(now),
-                ..VolumeCopy::new(VolumeCopyId::generate(random), data, copy.node)
+                inherited_history: Some(replaced.history()),
+                copied_at: if replaced.is_outdated { replaced.copied_at } else { Some(now) },
+                ..VolumeCopy::new(VolumeCopyId::generate(random), data, target)
             })));
         }
     }

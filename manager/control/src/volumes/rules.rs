@@ -92,16 +92,6 @@ fn check_tasks_fit(tables: &Tables, stored: &StoredJob, target: &Node) -> anyhow
 fn check_new_place(tables: &Tables, stored: &StoredJob, target: &Node) -> anyhow::Result<()> {
     check_tasks_fit(tables, stored, target)?;
     for copy in &stored.copies {
-        if tables.copy_on(&copy.data, target.id).is_some_and(|there| there.is_outdated) {
-            bail!(
-                "{} has a standby copy or an outdated copy of the {}. If it is not needed, delete it with \
-                 `swarm volume rm {} --node {}`",
-                target.hostname_or_id(),
-                copy.data,
-                copy.data.name(),
-                target.id
-            );
-        }
         check_vacant(tables, stored, copy)?;
         // An earlier restore or recovery can already have moved other volumes of the same tasks.
         for user in moving_slots(tables, copy) {
@@ -151,7 +141,9 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> anyho
                 job.target == target && written == name
             })
     };
-    let present = tables.copy_on(&data, target);
+    // A restore keeps an outdated copy under another name.
+    let is_restore = matches!(stored.job.kind, VolumeJobKind::Restore(_));
+    let present = tables.copy_on(&data, target).filter(|there| !(is_restore && there.is_outdated));
     if present.is_some_and(|there| !there.is_outdated) || tasks_using(tables, &data, target).next().is_some()
     {
         Err(anyhow!("the {data} is already in use on {hostname}"))

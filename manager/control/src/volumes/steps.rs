@@ -74,7 +74,7 @@ pub(super) fn start_on_suitable_node(
 ) -> anyhow::Result<Vec<ProposedChange>> {
     check_idle(tables, stored)?;
     let mut refusals = Vec::new();
-    for target in request.target.map_or_else(|| candidates(tables, &request.copy), |node| vec![node]) {
+    for target in request.target.map_or_else(|| candidates(tables, request), |node| vec![node]) {
         stored.job.target = target;
         match check(tables, stored)
             .and_then(|()| check_room(tables, stored))
@@ -257,14 +257,17 @@ fn changed_copies(tables: &Tables, copies: Vec<Arc<VolumeCopy>>) -> Vec<Proposed
 }
 
 /// Returns all other nodes, the best target first.
-fn candidates(tables: &Tables, copy: &VolumeCopy) -> Vec<NodeId> {
+fn candidates(tables: &Tables, JobRequest { copy, kind, .. }: &JobRequest) -> Vec<NodeId> {
     let failed = tables.job_of(copy).filter(|job| matches!(job.phase, VolumeJobPhase::Failed { .. }));
     let mut nodes: Vec<NodeId> =
         tables.nodes.iter().map(|node| node.id).filter(|id| *id != copy.node).collect();
     nodes.sort_by_cached_key(|node| {
         let has_failed = failed.is_some_and(|job| job.target == *node);
-        let copied_at = tables.copy_on(&copy.data, *node).and_then(|there| there.copied_at);
+        let present = tables.copy_on(&copy.data, *node);
+        let copied_at = present.and_then(|there| there.copied_at);
         (
+            // A transfer only sends the differences to an earlier copy, but a restore would displace it.
+            present.is_some() && matches!(kind, VolumeJobKind::Restore(_)),
             std::cmp::Reverse(copied_at),
             has_failed,
             tables.tasks_on_node(*node).filter(|task| task.is_on_node()).count(),

@@ -45,10 +45,10 @@ impl JobRunner {
         }
         if !stored.restores_elsewhere() {
             self.stop_tasks().await?;
-            // Record the volumes that keep the old content before the node proceeds, because the node can complete the
-            // restore even after this job has failed.
-            self.record(JobStep::Keep { began_at: stored.job.since }).await;
         }
+        // Record the volumes that keep the old content before the node proceeds, because the node can complete the
+        // restore even after this job has failed.
+        self.record(JobStep::Keep { began_at: stored.job.since }).await;
         node.proceed().await?;
         self.follow(&mut node, VolumeReport::Done, stored).await?;
         Ok(JobStep::Finish { copied_at: self.host.now() })
@@ -82,7 +82,7 @@ fn restored_volumes(
 ) -> Vec<RestoredVolume> {
     let volumes = stored.copies.iter().enumerate().map(|(index, copy)| RestoredVolume {
         name: copy.data.name().into(),
-        kept_as: restore::kept_name(copy, stored.job.since).filter(|_| !stored.restores_elsewhere()),
+        kept_as: restore::kept_name(tables, &stored.job, copy, stored.job.since),
         stamp: restored_stamp(&stored.job, copy),
         owner: tables.stack_access().stack_of_name(copy.data.name()).map(Into::into),
         imported_at: import.map(|import| import.paths[index].into()),

@@ -82,6 +82,9 @@ pub fn describe(job: &VolumeJobStatus) -> String {
         Finishing if job.kind == Backup => format!("uploading to {target}: {sent} of {total}"),
         Copying if job.kind == Restore && job.total_bytes == 0 => "preparing".into(),
         Copying if job.kind == Restore => format!("downloading and checking the backup: {sent}"),
+        Finishing if job.kind == Restore && job.sent_bytes == 0 => {
+            "waiting up to 2 minutes for the temporary task to open its port".into()
+        }
         Finishing if job.kind == Restore => format!("importing the dump: {sent}"),
         Stopped if job.kind == Restore => "replacing the data".into(),
         Done if job.kind == Restore && !job.starting.is_empty() => {

@@ -1,6 +1,8 @@
 //! Lists the commands with which a task continues if the node of its data is lost.
 
+use model::object::backup_name::BackupName;
 use model::object::backup_target::BackupLocation;
+use model::object::volume_job::BackupRecord;
 use model::object::{LocalData, NodeId, VolumeCopy};
 use model::time::{Timestamp, duration_in_words};
 use store::Tables;
@@ -42,7 +44,13 @@ pub(super) fn ways_back(tables: &Tables, data: &LocalData, node: NodeId, now: Ti
 
 /// Returns `None` if the copy has no backup, or if the target is lost, too.
 fn restore(tables: &Tables, copy: &VolumeCopy) -> Option<WayBack> {
-    let target = copy.backups.last_target.as_ref()?;
+    let BackupRecord { last_at, last_target, restored_from, .. } = &copy.backups;
+    let origin = || {
+        restored_from
+            .as_ref()
+            .and_then(|origin| Some((&origin.target, BackupName::parse(&origin.backup)?.time)))
+    };
+    let (target, time) = last_target.as_ref().zip(*last_at).or_else(origin)?;
     if let BackupLocation::Folder { node, .. } = backup::target(tables, target).ok()?.location
         && tables.is_lost(node)
     {
@@ -55,7 +63,7 @@ fn restore(tables: &Tables, copy: &VolumeCopy) -> Option<WayBack> {
     if *target != backup::policy_or_default(tables, copy).target {
         command += &format!(" --target {target}");
     }
-    Some(WayBack { time: copy.backups.last_at?, command: command + " --key-file FILE", source: "a backup" })
+    Some(WayBack { time, command: command + " --key-file FILE", source: "a backup" })
 }
 
 #[cfg(test)]

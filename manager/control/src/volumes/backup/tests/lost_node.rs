@@ -47,6 +47,10 @@ fn lost_copy_stays_current_until_its_restore_is_complete() {
     assert_eq!(current_nodes(&view, "data"), [3]);
     let restored = view.tables.copy_on(&data(&view).data, NodeId(3)).unwrap();
     assert!(restored.is_used_by("db", 1) && restored.history() != data(&view).history());
+    let stored = [name("data/20261101T03", 1), name("data/20261102T03", 9)];
+    assert_eq!(restore::newest(&view.tables, restored, stored.iter()).unwrap(), &stored[0]);
+    // The old task must not continue if its node returns, although `log` is still there.
+    assert_eq!(crate::placement::bound_data(&view.tables, view.tables.tasks.get(TaskId(1)).unwrap()), None);
 
     let refused = start(&mut view, 2, Some(1), name("log/20261101T03", 2)).unwrap_err();
     assert!(refused.to_string().starts_with("db.1 also needs the volume data on n3"), "{refused}");
@@ -66,6 +70,25 @@ fn node_that_returns_during_the_restore_keeps_its_data() {
         "{phase:?}"
     );
     assert_eq!(["data", "log"].map(|volume| current_nodes(&view, volume)), [[2], [2]]);
+}
+
+#[test]
+fn standby_copy_is_avoided_or_else_kept() {
+    for (destination, expected) in [(None, (1, 0)), (Some(3), (3, 1))] {
+        let mut view = cluster_with_lost_node(&[]);
+        let standby = VolumeCopy::new(VolumeCopyId(9), data(&view).data.clone(), NodeId(3));
+        let standby = VolumeCopy { is_outdated: true, is_standby: true, copied_at: Some(ago(90)), ..standby };
+        view.tables.set(standby.id, Some(Arc::new(standby)));
+        let id = start(&mut view, 1, destination, name("data/20261101T03", 1)).unwrap();
+        for next in [JobStep::Begin, JobStep::Keep { began_at: NOW }, JobStep::Finish { copied_at: NOW }] {
+            step(&mut view, id, next);
+        }
+        let kept = view.tables.volume_copies.iter().filter(|copy| copy.data.name().contains("replaced"));
+        assert_eq!(
+            (current_nodes(&view, "data")[0], kept.filter(|copy| copy.node == NodeId(3)).count()),
+            expected
+        );
+    }
 }
 
 #[test]
