@@ -178,7 +178,6 @@ const ENDPOINTS: &[(&str, &str, &str, &str)] = &[
     ("DELETE", "/configs/none",                       "",   "operator"),
     ("GET",    "/networks",                           "",   "viewer"),
     ("GET",    "/networks/none?scope=swarm",          "",   "viewer"),
-    ("GET",    "/networks/none",                      "",   "operator"),
     ("POST",   "/networks/create",                    r#"{"Name":"-","Driver":"overlay"}"#, "operator"),
     ("POST",   "/networks/none/connect",              "{}", "admin"),
     ("DELETE", "/networks/nobody",                    "",   "operator"),

@@ -33,6 +33,8 @@ document! {
         pub created_at: String,
         /// Images without a registry that the target lacks.
         pub missing_images: Vec<String>,
+        /// Volumes that have backups in the target, but that the backup of the cluster does not know.
+        pub unknown_volumes: Vec<String>,
     }
 
     /// The data of a volume or folder on a lost node.

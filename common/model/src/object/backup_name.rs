@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use super::ClusterId;
+use super::Cluster;
 use super::volume::is_volume_name;
 use crate::time::Timestamp;
 
@@ -39,7 +39,7 @@ pub enum BackupContent {
     Dump,
     /// The state of a cluster. `user` is the name of the target in this cluster.
     Cluster,
-    /// An image without a registry. `user` is the digest of its configuration.
+    /// An image without a registry. `user` is the digest of its configuration, and the size of the file.
     Image,
 }
 
@@ -57,17 +57,23 @@ impl BackupContent {
 }
 
 impl BackupName {
-    /// Returns the name for the state or an image of a cluster.
-    pub fn of_cluster(cluster: ClusterId, content: BackupContent, user: String, time: Timestamp) -> Self {
-        let time = Timestamp(time.0 - time.0 % 1_000_000_000);
+    /// Returns the name for the state of a cluster in its target `target`.
+    pub fn of_cluster(cluster: &Cluster, target: &str, time: Timestamp) -> Self {
+        // After a restore, the old machines can return, and continue with the same ID. The second half distinguishes them.
+        let branch = cluster.restored_by as u32 ^ (cluster.restored_by >> 32) as u32;
         Self {
-            time,
+            time: Timestamp(time.0 - time.0 % 1_000_000_000),
             volumes: vec![CLUSTER_FOLDER.into()],
-            user,
-            history: cluster.0 as u64,
-            content,
+            user: target.into(),
+            history: u64::from(cluster.id.0 as u32) << 32 | u64::from(branch),
+            content: BackupContent::Cluster,
             is_manual: false,
         }
+    }
+
+    /// Returns `true` if both are states or images of the same cluster, before or after any restore.
+    pub fn is_of_same_cluster(&self, other: &Self) -> bool {
+        self.history >> 32 == other.history >> 32
     }
 
     pub fn is_dump(&self) -> bool {

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use control::cluster_backups::ClusterBackupOutcome;
-use control::cluster_backups::images::{BuiltImage, built_images, has_expired, stored_images};
+use control::cluster_backups::images::{BuiltImage, built_images, file_name, has_expired, stored_images};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::{Method, Response};
-use model::object::backup_name::{BackupContent, BackupName};
+use model::object::backup_name::BackupName;
 use model::object::backup_target::ClusterBackups;
 use model::object::image::format_digest;
 use model::policy::backup::BackupPolicy;
@@ -78,7 +78,7 @@ impl BackupManager<'_> {
             tables: &tables,
             storage: BackupStorage::open(self.control, &target.location).await?,
             key: BackupKey::parse(settings.key.reveal())?,
-            name: BackupName::of_cluster(cluster.id, BackupContent::Cluster, name.into(), outcome.began_at),
+            name: BackupName::of_cluster(cluster, name, outcome.began_at),
         };
         let stored = backup.storage.list(&format!("{}/", backup.name.folder())).await?;
         // The images come first, because a restore uses the newest state. The state is still valuable if one is missing.
@@ -110,11 +110,14 @@ impl TargetBackup<'_> {
     async fn write_images(&self, stored: &[(BackupName, u64)]) -> anyhow::Result<()> {
         let present = stored_images(&self.name, stored);
         let mut result = Ok(());
-        for (user, image) in
-            built_images(self.tables).into_iter().filter(|(user, _)| !present.contains_key(&**user))
+        for (digest, image) in
+            built_images(self.tables).into_iter().filter(|(digest, _)| !present.contains_key(&**digest))
         {
-            let name = BackupName { content: BackupContent::Image, user, ..self.name.clone() };
-            let written = async { self.upload(&name, self.save_image(&image).await?).await }.await;
+            let writing = async {
+                let mut saved = self.save_image(&image).await?;
+                self.upload(&file_name(&self.name, &digest, saved.file.stream_position()?), saved).await
+            };
+            let written = writing.await;
             result = result.and(written.with_context(|| format!("it lacks the image {}", image.name)));
         }
         result
@@ -184,14 +187,14 @@ impl TargetBackup<'_> {
         expired.truncate(DELETIONS_MAX);
         let needed = built_images(self.tables);
         let mut unused = BTreeMap::new();
-        for (user, (name, _)) in
-            stored_images(&self.name, stored).into_iter().filter(|(user, _)| !needed.contains_key(*user))
+        for (digest, (name, _)) in
+            stored_images(&self.name, stored).into_iter().filter(|(digest, _)| !needed.contains_key(*digest))
         {
-            let since = settings.unused_images.get(user).copied().unwrap_or(self.name.time);
+            let since = settings.unused_images.get(digest).copied().unwrap_or(self.name.time);
             if has_expired(since, keep_days, self.name.time) {
                 expired.push(name.clone());
             } else {
-                unused.insert(user.to_owned(), since);
+                unused.insert(digest.to_owned(), since);
             }
         }
         for name in expired {

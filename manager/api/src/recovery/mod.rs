@@ -33,7 +33,7 @@ pub(crate) async fn remaining(context: &ApiContext, _: ApiCall) -> ApiResult {
     let is_old = |id: NodeId| {
         tables.is_lost(id) && tables.nodes.get(id).is_none_or(|node| node.status.has_unknown_volumes)
     };
-    response::json(&plan(&tables, name, &stored, is_old))
+    response::json(&plan(&tables, name, &stored, control.now(), is_old))
 }
 
 /// Ends the restore, so that services, jobs and backups start.

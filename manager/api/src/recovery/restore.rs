@@ -12,9 +12,11 @@ use model::engine_api::recovery::{ClusterRestorePlan, ClusterRestoreRequest};
 use model::engine_api::swarm::InitRequest;
 use model::object::backup_name::{BackupContent, BackupName};
 use model::object::image::{ImageContent, format_digest};
+use model::time::Clock;
 use serde_json::Value;
 use store::Tables;
 use system::backup::{BackupKey, BackupMeta, image_file};
+use system::clock::SystemClock;
 use tokio::sync::mpsc;
 
 use super::source::RestoreSource;
@@ -26,6 +28,8 @@ use crate::http::blocking_body::{BodyReader, BodyWriter};
 use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
 
+/// Maximum number of backups that an error lists. Older ones are omitted.
+const LISTED_MAX: usize = 100;
 /// Maximum time to download and load one image.
 const IMAGE_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
 
@@ -43,12 +47,12 @@ pub(crate) async fn plan(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let _turn = begin_restore(context)?;
     let OpenedBackup { source, name, tables, .. } = open(context, &request).await?;
     let present = stored_images(&name, &source.stored);
-    let missing = built_images(&tables).into_iter().filter(|(user, _)| !present.contains_key(&**user));
+    let missing = built_images(&tables).into_iter().filter(|(digest, _)| !present.contains_key(&**digest));
     response::json(&ClusterRestorePlan {
         backup: name.to_string(),
         created_at: name.time.to_rfc3339(),
         missing_images: missing.map(|(_, image)| image.name.into()).collect(),
-        ..plan::plan(&tables, &name.user, &source.stored, |_| true)
+        ..plan::plan(&tables, &name.user, &source.stored, SystemClock.now(), |_| true)
     })
 }
 
@@ -63,8 +67,8 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
     let turn = begin_restore(context)?;
     let backup = open(context, &request).await?;
     let present = stored_images(&backup.name, &backup.source.stored);
-    for (user, image) in built_images(&backup.tables) {
-        let Some(file) = present.get(&*user) else { continue };
+    for (digest, image) in built_images(&backup.tables) {
+        let Some(file) = present.get(&*digest) else { continue };
         load_image(context, &backup, file, image.content).await.map_err(|error| {
             let name = &file.0;
             ApiError::conflict(format!(
@@ -102,11 +106,12 @@ async fn open(context: &ApiContext, request: &ClusterRestoreRequest) -> Result<O
     let ((), received) = tokio::join!(source.send(file, sender), receiving);
     let (meta, tables) = received.map_err(|error| refused(&error.message))?;
     // Whoever can write to the target could give an old backup the name of a new one.
-    let target =
-        tables.cluster().and_then(|cluster| cluster.backup_targets.get(&name.user)?.cluster.as_ref());
-    if name != BackupName::of_cluster(meta.cluster, BackupContent::Cluster, name.user.clone(), meta.taken_at)
-        || target.is_none_or(|target| target.key != *key_text)
-    {
+    let is_genuine = tables.cluster().is_some_and(|cluster| {
+        let backups = cluster.backup_targets.get(&name.user).and_then(|target| target.cluster.as_ref());
+        name == BackupName::of_cluster(cluster, &name.user, meta.taken_at)
+            && backups.is_some_and(|own| own.key == *key_text)
+    });
+    if !is_genuine {
         return Err(refused("the file was renamed, and contains another backup"));
     }
     Ok(OpenedBackup { source, key, name, meta, tables })
@@ -114,25 +119,21 @@ async fn open(context: &ApiContext, request: &ClusterRestoreRequest) -> Result<O
 
 /// Returns the backup with the name `wanted`, or else the newest one.
 fn select<'a>(stored: &'a [(BackupName, u64)], wanted: &str) -> Result<&'a (BackupName, u64), ApiError> {
-    let states = stored.iter().filter(|(name, _)| name.content == BackupContent::Cluster);
-    let mut newest: Vec<&(BackupName, u64)> = Vec::new();
-    for file in states.filter(|(name, _)| wanted.is_empty() || name.to_string() == wanted) {
-        newest.retain(|(earlier, _)| earlier.history != file.0.history);
-        newest.push(file);
-    }
-    match newest[..] {
-        [file] => Ok(file),
-        [] if wanted.is_empty() => {
-            Err(ApiError::not_found("the target has no backup of a cluster. Check its address"))
-        }
-        [] => Err(ApiError::not_found("the target has no backup of a cluster with this name")),
-        _ => {
-            let names: String = newest.iter().map(|(name, _)| format!("\n  {name}")).collect();
-            Err(ApiError::conflict(format!(
-                "the target has backups of several clusters. Select one with --backup:{names}"
-            )))
-        }
-    }
+    let states = || stored.iter().filter(|(name, _)| name.content == BackupContent::Cluster);
+    let (problem, choices) = match &plan::newest_states(stored)[..] {
+        [] => return Err(ApiError::not_found("the target has no backup of a cluster. Check its address")),
+        [file] if wanted.is_empty() => return Ok(file),
+        several if wanted.is_empty() => (
+            "the target has backups of several clusters, or of old machines that have returned after a restore",
+            several.to_vec(),
+        ),
+        _ => match states().find(|(name, _)| name.to_string() == wanted) {
+            Some(file) => return Ok(file),
+            None => ("the target has no backup with this name", states().rev().take(LISTED_MAX).collect()),
+        },
+    };
+    let names: String = choices.iter().map(|(name, _)| format!("\n  {name}")).collect();
+    Err(ApiError::conflict(format!("{problem}. Select one with --backup:{names}")))
 }
 
 async fn load_image(

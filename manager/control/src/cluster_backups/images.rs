@@ -18,7 +18,7 @@ pub struct BuiltImage<'a> {
     pub content: ImageContent,
 }
 
-/// Returns the images by the text that their files have as `BackupName::user`.
+/// Returns the images by the digests of their configurations.
 pub fn built_images(tables: &Tables) -> BTreeMap<String, BuiltImage<'_>> {
     let tasks = tables.services.iter().filter(|service| !service.removed).map(|service| &service.spec().task);
     let built = tasks.filter_map(|task| {
@@ -30,15 +30,20 @@ pub fn built_images(tables: &Tables) -> BTreeMap<String, BuiltImage<'_>> {
     built.collect()
 }
 
-/// Returns the files of the images of the cluster that has written the backup `state`.
+/// Returns the name for the file of an image. It contains the size, so that a listing reveals a truncated file.
+pub fn file_name(state: &BackupName, digest: &str, size: u64) -> BackupName {
+    BackupName { content: BackupContent::Image, user: format!("{digest}.{size}"), ..state.clone() }
+}
+
+/// Returns the complete files of the images of the cluster that has written the backup `state`, by their digests.
 pub fn stored_images<'a>(
     state: &BackupName,
     stored: &'a [(BackupName, u64)],
 ) -> BTreeMap<&'a str, &'a (BackupName, u64)> {
     let own = stored
         .iter()
-        .filter(|(name, _)| name.content == BackupContent::Image && name.history == state.history);
-    own.map(|file| (file.0.user.as_str(), file)).collect()
+        .filter(|(name, _)| name.content == BackupContent::Image && name.is_of_same_cluster(state));
+    own.filter_map(|file @ (name, size)| Some((name.user.strip_suffix(&format!(".{size}"))?, file))).collect()
 }
 
 /// Returns `true` if an image that has been unused since this time can be deleted.

@@ -53,17 +53,22 @@ fn due_at(tables: &Tables, backups: &ClusterBackups) -> Option<Timestamp> {
     let Some(last_at) = backups.last_at else { return Some(Timestamp::default()) };
     let scheduled =
         backups.schedule.parse::<CronSchedule>().ok().and_then(|schedule| schedule.next_after(last_at));
-    let changed = creation_times(tables).filter(|at| *at > last_at).min();
+    let changed = change_times(tables).filter(|at| *at > last_at).min();
     scheduled.into_iter().chain(changed.map(|at| at.plus(CHANGE_DELAY))).min()
 }
 
-/// Returns when the objects were created without which a restore would start another application, or miss its data.
-fn creation_times(tables: &Tables) -> impl Iterator<Item = Timestamp> {
-    let revisions = tables.stack_revisions.iter().map(|revision| &revision.meta);
+/// Returns the times of the changes without which a restore would start another application, or miss its data.
+fn change_times(tables: &Tables) -> impl Iterator<Item = Timestamp> {
+    let revisions = tables.stack_revisions.iter().map(|revision| revision.meta.created_at);
+    let payloads = tables.payloads.iter().map(|payload| payload.meta.updated_at);
+    let copies =
+        tables.volume_copies.iter().filter(|copy| !copy.is_outdated).map(|copy| copy.meta.created_at);
+    // One-off jobs and automatic scaling can change specs all the time.
     let services =
-        tables.services.iter().filter(|service| service.job.is_none()).map(|service| &service.meta);
-    let copies = tables.volume_copies.iter().filter(|copy| !copy.is_outdated).map(|copy| &copy.meta);
-    revisions.chain(services).chain(copies).map(|meta| meta.created_at)
+        tables.services.iter().filter(|service| service.job.is_none() || service.schedule.is_some());
+    let specs = services
+        .map(|service| if service.scaling.is_some() { service.meta.created_at } else { service.current.at });
+    revisions.chain(payloads).chain(copies).chain(specs)
 }
 
 /// Returns the change that records a backup, or `None` if it is already recorded or the target was removed.

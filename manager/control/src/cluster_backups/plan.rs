@@ -1,28 +1,58 @@
-//! What the restore of a lost cluster does with each volume.
+//! Which backup the restore of a lost cluster uses, and what it does with each volume.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::engine_api::recovery::{ClusterRestorePlan, LostVolume};
-use model::object::backup_name::BackupName;
+use model::object::backup_name::{BackupContent, BackupName};
 use model::object::volume_job::VolumeJobKind;
 use model::object::{LocalData, NodeId, VolumeCopy};
 use model::policy::data::LostDataPolicy;
+use model::time::Timestamp;
 use store::Tables;
 
 use crate::placement::policy_of;
 use crate::volumes::{backup, restore, users};
+
+/// A backup whose name is further in the future is ignored, because it would win against all later backups.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);
+
+/// Returns the newest state of each cluster in a target, or several states of a cluster whose old machines have continued
+/// after a restore. `stored` is sorted.
+pub fn newest_states(stored: &[(BackupName, u64)]) -> Vec<&(BackupName, u64)> {
+    // The time of the first backup and the last backup, by their history.
+    let mut branches = BTreeMap::new();
+    for file in stored.iter().filter(|(name, _)| name.content == BackupContent::Cluster) {
+        branches.entry(file.0.history).or_insert((file.0.time, file)).1 = file;
+    }
+    let has_successor = |last: &BackupName| {
+        branches
+            .values()
+            .any(|(first_at, (other, _))| other.is_of_same_cluster(last) && *first_at > last.time)
+    };
+    branches.values().map(|(_, last)| *last).filter(|(last, _)| !has_successor(last)).collect()
+}
 
 /// Returns the plan for the nodes that `is_lost` selects. `stored` are the files in the target.
 pub fn plan(
     tables: &Tables,
     target: &str,
     stored: &[(BackupName, u64)],
+    now: Timestamp,
     is_lost: impl Fn(NodeId) -> bool,
 ) -> ClusterRestorePlan {
-    let backups: Vec<_> = stored.iter().map(|(name, _)| name).filter(|name| name.is_of_volumes()).collect();
+    let backups: Vec<_> = stored
+        .iter()
+        .map(|(name, _)| name)
+        .filter(|name| name.is_of_volumes() && name.time.since(now) < CLOCK_SKEW_MAX)
+        .collect();
     let lost = tables.volume_copies.iter().filter(|copy| !copy.is_outdated && is_lost(copy.node));
     let mut volumes: Vec<_> = lost.filter_map(|copy| lost_volume(tables, copy, &backups)).collect();
     volumes.sort_by(|one, other| one.name.cmp(&other.name));
+    let is_unknown = |name: &&String| tables.copies_of(&LocalData::Volume((*name).clone())).next().is_none();
+    let unknown: BTreeSet<_> =
+        backups.iter().flat_map(|backup| &backup.volumes).filter(is_unknown).cloned().collect();
     let services = tables.services.iter().filter(|service| !service.removed);
     let mut services: Vec<String> = services.map(|service| service.name().into()).collect();
     services.sort();
@@ -33,6 +63,7 @@ pub fn plan(
         services,
         lost_nodes,
         volumes,
+        unknown_volumes: unknown.into_iter().collect(),
         ..ClusterRestorePlan::default()
     }
 }

@@ -95,9 +95,36 @@ fn plan_uses_the_newest_backup_of_the_same_data_and_names_a_newer_one_of_other_d
     let mut view = cluster();
     add_database(&mut view, &["data", "uploads"], ago(60));
     let name = |day: u32, history: u64| format!("data/202611{day:02}T030000Z_db.1_{history:016x}.files.age");
-    let stored = [name(1, 1), name(2, 1), name(3, 9)].map(|name| (BackupName::parse(&name).unwrap(), 1));
-    let volumes = plan::plan(&view.tables, "default", &stored, |_| true).volumes;
+    let stored = [name(1, 1), name(2, 1), name(3, 9), name(4, 1).replace("2026", "2099")]
+        .map(|name| (BackupName::parse(&name).unwrap(), 1));
+    let volumes = plan::plan(&view.tables, "default", &stored, NOW, |_| true).volumes;
     let found: Vec<_> =
         volumes.iter().map(|volume| [&*volume.name, &volume.backup, &volume.newer_backup]).collect();
     assert_eq!(found, [["data", &name(2, 1), &name(3, 9)], ["uploads", "", ""]]);
+}
+
+#[test]
+fn restored_cluster_succeeds_its_origin_unless_the_old_machines_continue() {
+    let (origin, restored, other) = (1 << 32, 1 << 32 | 7, 2 << 32);
+    #[rustfmt::skip]
+    let cases: [(&[u64], &[u64]); 3] = [ // histories of the backups in the order of their times, histories of the candidates
+        (&[origin, origin, restored], &[restored]),
+        (&[origin, restored, origin], &[origin, restored]),
+        (&[origin, other],            &[origin, other]),
+    ];
+    for (histories, expected) in cases {
+        let name =
+            |(day, history)| format!("swarm-cluster/2026110{day}T030000Z_default_{history:016x}.cluster");
+        let stored: Vec<_> =
+            (1..).zip(histories).map(|file| (BackupName::parse(&name(file)).unwrap(), 1)).collect();
+        let found: Vec<u64> = plan::newest_states(&stored).iter().map(|(name, _)| name.history).collect();
+        assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn truncated_image_counts_as_missing() {
+    let state = BackupName::parse("swarm-cluster/20261101T030000Z_default_0000000100000000.cluster").unwrap();
+    let stored = [(images::file_name(&state, "aa", 9), 9), (images::file_name(&state, "bb", 9), 8)];
+    assert_eq!(Vec::from_iter(images::stored_images(&state, &stored).into_keys()), ["aa"]);
 }

@@ -50,8 +50,13 @@ impl Topic for ClusterBackupControl {
                 self.request_check();
             }
             AppliedChange::StackRevision { before: None, .. }
-            | AppliedChange::Service { before: None, .. }
+            | AppliedChange::Payload { .. }
             | AppliedChange::VolumeCopy { before: None, .. } => self.request_check(),
+            AppliedChange::Service { before, after: Some(after) }
+                if before.as_ref().is_none_or(|before| before.current.at != after.current.at) =>
+            {
+                self.request_check();
+            }
             _ => {}
         }
     }

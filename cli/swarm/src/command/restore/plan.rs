@@ -14,10 +14,11 @@ pub(super) fn describe(plan: &ClusterRestorePlan) -> Vec<String> {
     ];
     for volume in plan.volumes.iter().filter(|volume| !volume.backup.is_empty()) {
         lines.push(format!(
-            "{} of {} returns to its backup of {}.",
+            "{} of {} returns to its backup of {} ({}).",
             volume.name,
             volume.hostname,
-            ago(&volume.created_at)
+            ago(&volume.created_at),
+            volume.backup
         ));
     }
     lines.extend(describe_missing(&plan.volumes));
@@ -25,6 +26,13 @@ pub(super) fn describe(plan: &ClusterRestorePlan) -> Vec<String> {
         lines.push(format!(
             "Warning: {} is a newer backup of other data with the name {}. `swarm volume restore` can use it afterwards.",
             volume.newer_backup, volume.name
+        ));
+    }
+    if !plan.unknown_volumes.is_empty() {
+        lines.push(format!(
+            "Warning: this state lacks volumes that have backups in the target: {}. A deployment would start them empty. \
+             See `swarm help backups` to restore them.",
+            plan.unknown_volumes.join(", ")
         ));
     }
     for image in &plan.missing_images {
