@@ -103,7 +103,7 @@ fn append(read: &mut Zeroizing<Vec<u8>>, data: &[u8]) {
 
 /// Reads and discards the rest of a body, for at most `API_DISCARD_TIME_MAX`. A client that is still sending its
 /// request would otherwise miss the error response.
-async fn discard_rest(body: &mut HttpBody) {
+pub(super) async fn discard_rest(body: &mut HttpBody) {
     let all = async { while let Some(Ok(_)) = body.frame().await {} };
     let _ = tokio::time::timeout(API_DISCARD_TIME_MAX, all).await; // a slower client may miss the response
 }

@@ -13,3 +13,4 @@ pub(crate) mod response;
 pub(crate) mod stall;
 pub(crate) mod time;
 pub(crate) mod trace;
+pub(crate) mod unread_body;

@@ -43,6 +43,7 @@ use crate::http::connection::{ApiClientConnection, SocketScope};
 use crate::http::error::ApiError;
 use crate::http::response;
 use crate::http::stall::StallTimeoutStream;
+use crate::http::unread_body::UnreadBody;
 use crate::router::Router;
 use crate::server::access_changes::close_after_grant;
 use crate::server::tcp::TcpApiServer;
@@ -242,7 +243,16 @@ pub(crate) async fn connection<S>(
                 &admitted,
             ));
         }
-        async move { Ok::<_, Infallible>(router.answer(request, admitted, caller).await) }
+        async move {
+            let unread = UnreadBody::watch(request.body_mut());
+            let response = router.answer(request, admitted, caller).await;
+            let is_error = response.status().is_client_error() || response.status().is_server_error();
+            // After a body that is too large or too slow, the connection closes on purpose.
+            if is_error && !response.headers().contains_key(CONNECTION) {
+                unread.discard().await;
+            }
+            Ok::<_, Infallible>(response)
+        }
     });
     let connection = builder().serve_connection(TokioIo::new(stream), service).with_upgrades();
     tokio::pin!(connection);

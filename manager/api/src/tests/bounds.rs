@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use model::limits::{API_BODY_BYTES_MAX, API_CONNECTIONS_MAX, API_LARGE_BODIES_MAX, API_WRITE_STALL_MAX};
+use model::limits::{
+    API_BODY_BYTES_MAX, API_CONNECTIONS_MAX, API_DISCARD_TIME_MAX, API_LARGE_BODIES_MAX, API_WRITE_STALL_MAX,
+};
 use model::object::{NodeRole, NodeState};
 use proptest::prelude::*;
 use tokio::io::AsyncWriteExt;
@@ -67,6 +69,18 @@ async fn oversized_bodies_are_rejected() {
     }
     let answer = read_until(&mut stream, &sentence).await;
     assert!(answer.starts_with("HTTP/1.1 413 ") && answer.contains(&sentence), "{answer}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn client_can_finish_its_request_after_an_early_error() {
+    let api = served();
+    let mut stream = api.connect().await;
+    let head = "POST /nodes/host-1/unknown HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n";
+    stream.write_all(head.as_bytes()).await.expect("send the header");
+    tokio::time::sleep(API_DISCARD_TIME_MAX / 2).await;
+    stream.write_all(b"{}").await.expect("the connection must stay open for the body");
+    let answer = read_until(&mut stream, "\r\n\r\n").await;
+    assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
 }
 
 #[tokio::test]
