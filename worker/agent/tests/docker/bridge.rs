@@ -34,12 +34,12 @@ async fn wait_for_bridge(node: &DockerTestNode, there: bool) {
 
 /// Disables the engine's rules that isolate the containers of a bridge, as if the engine had created none. The rules
 /// apply again when this value is dropped.
-struct DisabledEngineRules(Vec<String>);
+pub struct DisabledEngineRules(Vec<String>);
 
 impl DisabledEngineRules {
     /// Disables the rules for packets that match these options of `iptables`. Returns `None` if this test is not allowed
     /// to change firewall rules.
-    fn matching(options: &[&str]) -> Option<Self> {
+    pub fn matching(options: &[&str]) -> Option<Self> {
         let packets: Vec<String> = options.iter().map(ToString::to_string).collect();
         accept("-I", &packets).then_some(Self(packets))
     }

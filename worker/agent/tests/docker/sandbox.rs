@@ -35,6 +35,10 @@ async fn containers_of_operators_create_no_devices_and_reach_no_neighbours() {
     let server = node.task(shell("echo hello >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"));
     node.run(&server).await;
     let address = node.runtime.addresses(server.task).await.unwrap().addresses[0];
+    // The engine removes its rules for a moment whenever it creates a network.
+    let server_address = address.to_string();
+    let _disabled = ["-s", "-d"]
+        .map(|side| crate::bridge::DisabledEngineRules::matching(&[side, &server_address]).unwrap());
     let attempts = format!(
         "exec 2>/dev/null; mknod /tmp/disk b 7 0 && echo device; ping -c 1 127.0.0.1 >/dev/null && echo raw; \
          printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 2 {address} 8000 | grep hello; true"

@@ -55,12 +55,14 @@ pub async fn remove(table: &str) {
     }
 }
 
-/// Drops connections that other interfaces forward to the containers, except those to published ports.
+/// Drops connections that other interfaces forward to the containers, and connections of the containers to the engine's
+/// default bridge. Published ports stay reachable in both directions.
 fn rules_for_strangers(table: &str, interface: &str) -> String {
     let delete = nft::delete_table("ip", table);
     format!(
         "{delete}table ip {table} {{\n chain strangers {{ type filter hook forward priority -10; policy accept;\n  \
-         oifname \"{interface}\" ct status dnat accept\n  oifname \"{interface}\" ct state new drop\n }}\n}}\n"
+         oifname \"{interface}\" ct status dnat accept\n  oifname \"{interface}\" ct state new drop\n  \
+         iifname \"{interface}\" ct status dnat accept\n  iifname \"{interface}\" oifname \"docker0\" ct state new drop\n }}\n}}\n"
     )
 }
 
@@ -101,6 +103,8 @@ table ip t {
  chain strangers { type filter hook forward priority -10; policy accept;
   oifname "sw0" ct status dnat accept
   oifname "sw0" ct state new drop
+  iifname "sw0" ct status dnat accept
+  iifname "sw0" oifname "docker0" ct state new drop
  }
 }
 "#;
