@@ -300,7 +300,7 @@ impl Router {
         call.connection.may_pause.set(limit.may_pause() || responder::of_all_nodes(&call).is_some());
         let path = &call.target.segments;
         if call.role() < AccessRole::Admin {
-            // A task that can list all containers can also inspect them. No other request of a viewer passes `admit`.
+            // Monitoring tools run as tasks with the role viewer, and must see all containers. They can only list and inspect.
             let sees_all =
                 call.role() == AccessRole::Viewer && call.caller.is_task() && context.limit.is_none();
             if operators::is_permitted(call.method().as_str(), path) && !sees_all {

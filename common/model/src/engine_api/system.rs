@@ -28,7 +28,7 @@ pub struct VersionInfo {
 }
 
 impl VersionInfo {
-    /// Name of the component with the version of Swarm. `version` is Docker's, because tools compare it with Docker's numbers.
+    /// The entry of `components` that has the version of Swarm. The field `version` has a version of Docker, as tools expect.
     pub const SWARM_COMPONENT: &str = "Swarm";
 
     pub fn swarm_version(&self) -> &str {

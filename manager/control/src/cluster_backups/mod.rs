@@ -63,7 +63,7 @@ fn change_times(tables: &Tables) -> impl Iterator<Item = Timestamp> {
     let payloads = tables.payloads.iter().map(|payload| payload.meta.updated_at);
     let copies =
         tables.volume_copies.iter().filter(|copy| !copy.is_outdated).map(|copy| copy.meta.created_at);
-    // One-off jobs and automatic scaling can change specs all the time.
+    // One-off jobs and automatic scaling are ignored, because they would cause backups all the time.
     let services =
         tables.services.iter().filter(|service| service.job.is_none() || service.schedule.is_some());
     let specs = services

@@ -121,7 +121,7 @@ impl Attachments {
                 let _ = ended.await; // the caller drops the sender
                 Ok(())
             };
-            // After an error, `look` adds the addresses.
+            // If this fails, the next inspection of the container adds the addresses.
             let _ =
                 addresses.add_during(&engine, start, |address| names.set_addresses(task, [address])).await;
         });
