@@ -20,7 +20,7 @@ use super::{Args, plan};
 use crate::client::connect::MANAGERS_PATH;
 use crate::client::{ApiClient, escape};
 use crate::command::volume::backup::restore_lost;
-use crate::command::volume::target::read_key;
+use crate::command::volume::target::{BucketFlags, read_key};
 use crate::command::{NodeRoleArg, node};
 use crate::context::ssh::SshAddress;
 use crate::context::store::ContextStore;
@@ -39,40 +39,31 @@ const NODES_WAIT: Duration = Duration::from_secs(120);
 const MANAGERS: usize = 3;
 
 #[derive(Clone, Debug, clap::Args)]
-#[command(group = ArgGroup::new("target").requires("key_file").conflicts_with_all(["availability", "data_path_addr"]))]
+#[command(group = ArgGroup::new("place").requires("key_file").conflicts_with_all(["availability", "data_path_addr"]))]
 pub struct RestoreTargetFlags {
-    /// Address of the bucket of a backup target. The secret key is read from the terminal or from STDIN
-    #[arg(long, value_name = "URL", group = "target", requires = "access_key")]
-    pub s3: Option<String>,
-
-    /// ID of the access key for the bucket
-    #[arg(long, value_name = "ID", requires = "s3")]
-    pub access_key: Option<String>,
-
-    /// Region of the bucket
-    #[arg(long, default_value = "us-east-1")]
-    pub region: String,
+    #[command(flatten)]
+    pub bucket: BucketFlags,
 
     /// Absolute path of the folder of a backup target, on the first new machine
-    #[arg(long, value_name = "PATH", group = "target")]
+    #[arg(long, value_name = "PATH", group = "place")]
     pub folder: Option<String>,
 
     /// Name of a backup of the cluster in the target [default: the newest one]
-    #[arg(long, value_name = "NAME", requires = "target")]
+    #[arg(long, value_name = "NAME", requires = "place")]
     pub backup: Option<String>,
 
     /// Confirm that all machines of the old cluster are turned off
-    #[arg(long, requires = "target")]
+    #[arg(long, requires = "place")]
     pub machines_are_off: bool,
 
     /// Install missing packages, such as Docker, and open the ports of the firewall without asking
-    #[arg(short, long, requires = "target")]
+    #[arg(short, long, requires = "place")]
     pub yes: bool,
 }
 
 impl RestoreTargetFlags {
     pub fn is_selected(&self) -> bool {
-        self.s3.is_some() || self.folder.is_some()
+        self.bucket.s3.is_some() || self.folder.is_some()
     }
 }
 
@@ -126,15 +117,11 @@ fn key_file(args: &Args) -> anyhow::Result<&Path> {
 }
 
 fn request(args: &Args) -> anyhow::Result<ClusterRestoreRequest> {
-    let RestoreTargetFlags { s3, access_key, region, folder, backup, .. } = args.target.clone();
+    let RestoreTargetFlags { bucket, folder, backup, .. } = args.target.clone();
     let source = BackupTargetSpec {
         cluster_key: Some(read_key(key_file(args)?)?.cluster_key().to_text()),
-        secret_key: s3.as_ref().map(|_| prompt::read_secret("Secret access key: ")).transpose()?,
-        url: s3.unwrap_or_default(),
-        access_key: access_key.unwrap_or_default(),
-        region,
         folder: folder.unwrap_or_default(),
-        ..BackupTargetSpec::default()
+        ..bucket.into_spec()?
     };
     Ok(ClusterRestoreRequest {
         source,
@@ -227,9 +214,11 @@ async fn wait_for_nodes(client: &ApiClient) -> anyhow::Result<()> {
     let has_engine = |node: &Value| {
         node["Status"]["State"] == "ready" && node["Description"]["Engine"]["EngineVersion"].is_string()
     };
-    while !client.get_with_retries::<Vec<Value>>("/nodes").await?.iter().all(has_engine)
-        && Instant::now() < deadline
-    {
+    while !client.get_with_retries::<Vec<Value>>("/nodes").await?.iter().all(has_engine) {
+        ensure!(
+            Instant::now() < deadline,
+            "a new node is not ready, or has no Docker Engine. Check `swarm node ls`, repair or remove the node, and repeat this command"
+        );
         sleep(Duration::from_millis(500)).await;
     }
     Ok(())

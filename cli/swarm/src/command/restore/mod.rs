@@ -37,7 +37,7 @@ Examples:
   ssh vault 'cat swarm.backup' | swarm restore --passphrase-file passphrase -")]
 pub struct Args {
     /// Backup file, or - for STDIN. With --s3 or --folder, the new machines [default: only this machine]
-    #[arg(value_name = "FILE|ssh://[USER@]HOST[:PORT]", required_unless_present = "target")]
+    #[arg(value_name = "FILE|ssh://[USER@]HOST[:PORT]", required_unless_present = "place")]
     pub operands: Vec<PathBuf>,
 
     #[command(flatten)]

@@ -49,7 +49,7 @@ pub struct KeygenArgs {
 /// Add a place for backups
 ///
 /// A target is a folder on a node, or an S3 bucket. Volumes use the target named default, unless the label
-/// swarm.backup.target selects another one. The secret key of a bucket is read from the terminal or from STDIN.
+/// swarm.backup.target selects another one.
 /// With --key-file, the target also gets backups of the cluster, which `swarm restore` needs after a loss of all machines.
 #[derive(Clone, Debug, clap::Args)]
 #[command(group = ArgGroup::new("place").required(true), group = ArgGroup::new("key").required(true), after_help = "\
@@ -76,17 +76,8 @@ pub struct CreateTargetArgs {
     #[arg(long, value_name = "NODE", requires = "folder")]
     pub node: Option<String>,
 
-    /// Address of an existing bucket, optionally with a folder: https://HOST/BUCKET/FOLDER
-    #[arg(long, value_name = "URL", group = "place", requires = "access_key")]
-    pub s3: Option<String>,
-
-    /// ID of the access key for the bucket
-    #[arg(long, value_name = "ID", requires = "s3")]
-    pub access_key: Option<String>,
-
-    /// Region of the bucket
-    #[arg(long, default_value = "us-east-1")]
-    pub region: String,
+    #[command(flatten)]
+    pub bucket: BucketFlags,
 
     /// Keep each backup for at least this number of days, regardless of the label swarm.backup.keep
     #[arg(long, value_name = "DAYS", default_value_t = 3)]
@@ -95,6 +86,34 @@ pub struct CreateTargetArgs {
     /// When to back up the cluster, in addition to a backup after each deployment
     #[arg(long, value_name = "CRON", default_value = "@hourly", conflicts_with = "public_key")]
     pub cluster_schedule: String,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct BucketFlags {
+    /// Address of an existing bucket, optionally with a folder: https://HOST/BUCKET/FOLDER
+    #[arg(long, value_name = "URL", group = "place", requires = "access_key")]
+    pub s3: Option<String>,
+
+    /// ID of the access key for the bucket. The secret key is read from the terminal or from STDIN
+    #[arg(long, value_name = "ID", requires = "s3")]
+    pub access_key: Option<String>,
+
+    /// Region of the bucket
+    #[arg(long, default_value = "us-east-1")]
+    pub region: String,
+}
+
+impl BucketFlags {
+    /// Asks for the secret key, and returns a target in which only the fields of the bucket are set.
+    pub fn into_spec(self) -> anyhow::Result<BackupTargetSpec> {
+        Ok(BackupTargetSpec {
+            secret_key: self.s3.as_ref().map(|_| prompt::read_secret("Secret access key: ")).transpose()?,
+            url: self.s3.unwrap_or_default(),
+            access_key: self.access_key.unwrap_or_default(),
+            region: self.region,
+            ..BackupTargetSpec::default()
+        })
+    }
 }
 
 /// List the places for backups
@@ -171,22 +190,15 @@ async fn create(args: CreateTargetArgs, client: &ApiClient) -> anyhow::Result<()
     let public_key = key.as_ref().map(PrivateBackupKey::public_text).or(args.public_key).unwrap_or_default();
     // Validate the key locally, so that a private key that was passed by mistake is never sent to the cluster.
     PublicBackupKey::parse(&public_key)?;
-    let secret_key = args.s3.as_ref().map(|_| prompt::read_secret("Secret access key: ")).transpose()?;
-    let [node, folder, url, access_key] =
-        [args.node, args.folder, args.s3, args.access_key].map(Option::unwrap_or_default);
     let spec = BackupTargetSpec {
         name: args.name,
         public_key,
-        node,
-        folder,
-        url,
-        region: args.region,
+        node: args.node.unwrap_or_default(),
+        folder: args.folder.unwrap_or_default(),
         keep_days: args.keep_days,
-        access_key,
-        secret_key,
         cluster_key: key.map(|key| key.cluster_key().to_text()),
         cluster_schedule: args.cluster_schedule,
-        last_cluster_backup_at: String::new(),
+        ..args.bucket.into_spec()?
     };
     client.post(PATH, &spec).await?;
     Ok(print_line(&spec.name)?)
