@@ -104,6 +104,7 @@ fn zone() -> Zone {
         state: EndpointState::Serving,
         hostname: String::new(),
         version: 0,
+        primary_since: None,
     };
     let known = |number: u32| {
         let tasks = (0..TASKS_PER_SERVICE).map(|task| endpoint(task * SERVICES + number));

@@ -7,6 +7,7 @@ mod hostile;
 mod identity;
 mod leases;
 mod lost_cluster;
+mod members;
 mod postgres;
 mod restores;
 mod s3_server;

@@ -83,8 +83,7 @@ pub const AUDIT_RECORDS_MAX: usize = 10_000;
 /// Maximum time that a client can take to send the headers of an API request. Idle connections are closed after the
 /// same time.
 pub const API_HEAD_TIME_MAX: Duration = Duration::from_secs(30);
-/// How long the rest of an oversized request body is read and discarded, so that the client can read the error
-/// response.
+/// How long the rest of a refused or oversized request is read and discarded, so that the client can read the error.
 pub const API_DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long a client can stop reading an API response about cluster objects before the connection is closed.
 pub const API_WRITE_STALL_MAX: Duration = Duration::from_secs(30);

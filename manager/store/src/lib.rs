@@ -14,6 +14,7 @@ pub mod kinds;
 pub mod levels;
 mod member;
 pub mod ports;
+mod primary;
 pub mod privileged;
 pub mod table;
 pub mod tables;

@@ -29,6 +29,7 @@ use super::balancer::TaskLoad;
 use super::failing::TaskAttempt;
 use super::links::OpenLink;
 use super::orders::{self, DaemonRequest};
+use super::primary::PrimaryConnection;
 use super::progress::Progress;
 use super::serve::{self, DialedTask};
 use super::shares::ResourceShare;
@@ -61,7 +62,7 @@ pub enum ConnectedTask {
 }
 
 /// Why a task has not accepted a connection, and the reason to report.
-enum ConnectFailure {
+pub(crate) enum ConnectFailure {
     /// The task's node has rejected the connection.
     Refused(String),
     /// The task's node could not be reached, so a later attempt can succeed.
@@ -123,6 +124,7 @@ impl TrafficState {
         let started = Instant::now();
         let mut deadline = started + MESH_ENDPOINT_WAIT;
         let mut table = self.table.subscribe();
+        let needs_primary = table.borrow().needs_primary(way);
         let mut backoff = Backoff::new(MESH_ROUND_PAUSE_MIN, MESH_ROUND_PAUSE_MAX);
         loop {
             let mut tried = BTreeSet::new();
@@ -140,6 +142,13 @@ impl TrafficState {
                             if endpoint.node != self.node {
                                 share.progress.remote.get_or_init(|| (&endpoint).into());
                             }
+                            if needs_primary {
+                                let RoutedEndpoint { task, node, .. } = endpoint;
+                                share
+                                    .progress
+                                    .primary
+                                    .get_or_init(|| Box::new(PrimaryConnection { way, client, task, node }));
+                            }
                             let tally =
                                 self.stats.arrived.opened(way.service, endpoint.task, arrived.elapsed());
                             return Some(TaskConnection { end, busy, tally });
@@ -153,7 +162,8 @@ impl TrafficState {
                                 if way.task.is_some() {
                                     return None;
                                 }
-                                self.record_connection(way, endpoint.task, true);
+                                // A standby refuses connections on purpose.
+                                self.record_connection(way, endpoint.task, !needs_primary);
                             } else {
                                 self.links.suspect(endpoint.node);
                             }
@@ -222,7 +232,7 @@ impl TrafficState {
         doubts.get(&node).is_some_and(|until| Instant::now() < *until)
     }
 
-    async fn request_connection(
+    pub(crate) async fn request_connection(
         self: &Arc<Self>,
         endpoint: &RoutedEndpoint,
         way: MeshRoute,

@@ -132,8 +132,9 @@ pub async fn redirected(
     let own = fixed_address_of(inner, calling.service, place.network)
         .or_else(|| address_of(inner, calling.service, caller, |network| network == place.network));
     let table = inner.table.borrow().clone();
-    let is_starting_peer =
-        table.service(place.service).is_some_and(|known| calling.client.is_starting_peer_of(&known.service));
+    let is_starting_peer = table.service(place.service).is_some_and(|known| {
+        !known.service.policy.has_primary && calling.client.is_starting_peer_of(&known.service)
+    });
     let through = MeshAccess::Network {
         network: place.network,
         service: calling.service,

@@ -11,6 +11,7 @@
 //! - `listen`: accepts connections. `inlet`: determines the service that a connection is for. `connect`: finds a task
 //!   that accepts the connection. `links`, `links_in`: shared connections to and from other nodes.
 //!   `prepared`: connects before the caller's `connect` returns. `silent_nodes`: ends connections with replaced tasks.
+//!   `primary`: ends connections with a former primary task.
 //! - `serve`: runs on the task's node: decides whether a connection to the task is allowed, and responds before the
 //!   first byte. `locations`: where tasks listen. `gate`: lets a stopping task finish its connections.
 //! - `forward`, `udp`: forward bytes and datagrams; `splice`: lets the kernel move the bytes. `proxy`: PROXY protocol.
@@ -58,6 +59,7 @@ pub mod names;
 pub mod netlink;
 pub mod orders;
 mod prepared;
+mod primary;
 pub mod process;
 mod progress;
 mod proxy;
@@ -213,6 +215,7 @@ pub async fn run(settings: TrafficSettings, daemon: UnixStream, tasks: Backgroun
         socket_file: OnceLock::new(),
         retired_at: OnceLock::new(),
     });
+    tasks.spawn_until_stopped(inner.clone().follow_primaries());
     let first_daemon = tasks.spawn_until_stopped(control::serve_daemon(inner.clone(), daemon));
     process::wait_until_unneeded(&inner, &first_daemon).await;
     tasks.stop().await;

@@ -125,6 +125,9 @@ pub struct LocalTask {
     pub has_started: bool,
     pub is_ready: bool,
     pub is_stopping: bool,
+    /// `true` if the service has a primary task, and this task does not pass its check.
+    #[serde(default)]
+    pub is_standby: bool,
     /// Ports that the task's own spec publishes. An update of the service can remove a published port, but older tasks
     /// keep theirs.
     pub published: Vec<(PortProtocol, u16)>,

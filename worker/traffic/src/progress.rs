@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::task::AtomicWaker;
 use tokio::time::Instant;
 
+use crate::primary::PrimaryConnection;
 use crate::silent_nodes::RemoteTask;
 
 /// Belongs to one connection, UDP flow or HTTP request.
@@ -24,6 +25,8 @@ pub struct Progress {
     connection: Option<Arc<Progress>>,
     /// The task at the other end, if it runs on another node.
     pub remote: OnceLock<RemoteTask>,
+    /// Boxed, because few connections lead to a primary task.
+    pub primary: OnceLock<Box<PrimaryConnection>>,
 }
 
 impl Progress {
@@ -43,6 +46,7 @@ impl Progress {
             waker: AtomicWaker::new(),
             connection,
             remote: OnceLock::new(),
+            primary: OnceLock::new(),
         })
     }
 

@@ -51,6 +51,7 @@ struct DialTarget {
     has_started: bool,
     is_ready: bool,
     is_stopping: bool,
+    is_standby: bool,
     /// `true` if the service publishes the port, if the caller is on the same network as the task, or if the sender is
     /// a manager that forwards the connection of an API client.
     is_allowed: bool,
@@ -249,6 +250,8 @@ fn dial_target(inner: &TrafficState, from: MeshSender, request: &MeshRequest) ->
         has_started: task.has_started,
         is_ready: task.is_ready,
         is_stopping: task.is_stopping,
+        // For `swarm port-forward`, the manager has selected the task.
+        is_standby: task.is_standby && request.access != MeshAccess::Manager,
         is_allowed: match request.access {
             MeshAccess::Published | MeshAccess::Route => {
                 let is_earlier = || {
@@ -287,6 +290,7 @@ fn refusal(request: &MeshRequest, seen: Option<&DialTarget>) -> Option<String> {
         }
         Some(seen) if seen.is_stopping => Some(leaving()),
         Some(seen) if !seen.is_ready => Some("the task is not ready".into()),
+        Some(seen) if seen.is_standby => Some("the task is not the primary".into()),
         Some(_) => None,
     }
 }
@@ -323,6 +327,7 @@ mod tests {
             service: ServiceId(1),
             has_started: true,
             is_ready: true,
+            is_standby: false,
             is_stopping: false,
             is_allowed: true,
             proxy: None,
@@ -334,6 +339,7 @@ mod tests {
             (Some(DialTarget { is_allowed: false, ..good.clone() }), Some("the service does not publish port 80/tcp")),
             (Some(DialTarget { is_stopping: true, ..good.clone() }), Some("the task is about to stop")),
             (Some(DialTarget { is_ready: false, ..good.clone() }), Some("the task is not ready")),
+            (Some(DialTarget { is_standby: true, ..good.clone() }), Some("the task is not the primary")),
             (Some(good), None),
         ];
         for (seen, expected) in cases {
@@ -344,6 +350,7 @@ mod tests {
     #[test]
     fn a_task_accepts_connections_to_its_own_address_until_it_has_ended() {
         let target = |has_started, is_ready, is_stopping| DialTarget {
+            is_standby: false,
             service: ServiceId(1),
             has_started,
             is_ready,

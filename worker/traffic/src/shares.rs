@@ -124,10 +124,17 @@ impl<K: Ord + Copy> ResourceBudget<K> {
     }
 
     pub fn cut_where(&self, is_selected: impl Fn(&Progress) -> bool) {
+        self.for_each(|progress| {
+            if is_selected(progress) {
+                progress.cut();
+            }
+        });
+    }
+
+    pub fn for_each(&self, mut visit: impl FnMut(&Progress)) {
         let used = self.lock();
         let clients = used.services.values().flat_map(|service| service.clients.values());
-        let all = clients.flat_map(|client| client.shares.values()).map(|(_, progress)| progress);
-        all.filter(|progress| is_selected(progress)).for_each(|progress| progress.cut());
+        clients.flat_map(|client| client.shares.values()).for_each(|(_, progress)| visit(progress));
     }
 
     pub fn is_empty(&self) -> bool {

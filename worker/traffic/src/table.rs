@@ -3,6 +3,7 @@
 //! Pure. Applies updates from the managers, together with a digest to verify the result. Returns the ports to listen
 //! on, and selects a task for each connection. Without a manager, the table keeps its last state.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -223,6 +224,11 @@ impl MeshTable {
         ports.into_iter().any(|port| (port.protocol, port.target) == (protocol, target))
     }
 
+    /// Returns `true` if only the primary task of the service accepts connections on this route.
+    pub fn needs_primary(&self, way: MeshRoute) -> bool {
+        way.task.is_none() && self.service(way.service).is_some_and(|known| known.service.policy.has_primary)
+    }
+
     /// Returns `true` if the destination of a route still exists: the service, or the task whose address it leads to.
     pub fn has_target(&self, way: MeshRoute) -> bool {
         self.service(way.service)
@@ -250,6 +256,8 @@ impl MeshTable {
     ///
     /// If the client has connected to the address of one task, only this task is selected, in any state. A starting
     /// task of the same stack also gets tasks that are not ready, after all ready ones.
+    ///
+    /// A primary task comes first. All other members follow, because the role can move while no manager reports it.
     pub fn pick(
         &self,
         (way, client): (MeshRoute, IpAddr),
@@ -263,7 +271,8 @@ impl MeshTable {
         if let Some(task) = way.task {
             return known.endpoint(task).filter(|_| !tried.contains(&task));
         }
-        let accepts_unready = matches!(way.through, MeshAccess::Network { accepts_unready: true, .. });
+        let accepts_unready = known.service.policy.has_primary
+            || matches!(way.through, MeshAccess::Network { accepts_unready: true, .. });
         let is_usable = |one: &RoutedEndpoint| {
             one.is_serving()
                 || one.state == EndpointState::Unproven
@@ -283,7 +292,15 @@ impl MeshTable {
             let chance = chance(endpoint.node);
             let is_other = split.is_some_and(|(split, number)| !split.selects(number, endpoint.version));
             let is_unready = endpoint.state != EndpointState::Serving;
-            (chance == Reachability::Doubtful, is_unready, is_other, is_excluded(endpoint.task), chance)
+            let claim = Reverse(endpoint.primary_since);
+            (
+                chance == Reachability::Doubtful,
+                claim,
+                is_unready,
+                is_other,
+                is_excluded(endpoint.task),
+                chance,
+            )
         };
         let mut candidates: Vec<_> = serving.map(|endpoint| (rank(endpoint), endpoint)).collect();
         let best = candidates.iter().map(|(chance, _)| *chance).min()?;

@@ -29,6 +29,7 @@ pub fn endpoint(task: u128, service: u128, node: u128, leaving: bool) -> RoutedE
         state,
         hostname: String::new(),
         version: 1,
+        primary_since: None,
     }
 }
 

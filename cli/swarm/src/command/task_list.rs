@@ -89,13 +89,9 @@ const LISTING: Listing<'_> = Listing {
         ("Error", "ERROR"),
         ("Ports", "PORTS"),
         ("Group", "GROUP"),
+        ("Role", "ROLE"),
     ],
     table: "{{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
-};
-
-const LISTING_WITH_GROUPS: Listing<'_> = Listing {
-    table: "{{.ID}}\t{{.Name}}\t{{.Group}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
-    ..LISTING
 };
 
 pub async fn show(
@@ -112,8 +108,11 @@ pub async fn show(
     }
     named.sort_by(compare_tasks);
     let rows = rows(&named, shown.truncate, SystemClock.now());
-    let listing = if rows.iter().any(|row| row["Group"] != "") { LISTING_WITH_GROUPS } else { LISTING };
-    Ok(listing.show(shown.list, shown.quiet, &rows)?)
+    // These columns are only displayed if a task has a value.
+    let optional = ["Group", "Role"].into_iter().filter(|column| rows.iter().any(|row| row[column] != ""));
+    let optional: String = optional.map(|column| format!("{{{{.{column}}}}}\t")).collect();
+    let table = LISTING.table.replace("{{.Image}}", &format!("{optional}{{{{.Image}}}}"));
+    Ok(Listing { table: &table, ..LISTING }.show(shown.list, shown.quiet, &rows)?)
 }
 
 /// A task with its display name and the name of its node.
@@ -155,6 +154,7 @@ fn rows(tasks: &[NamedTask], truncate: bool, now: Timestamp) -> Vec<Value> {
                 "Error": error(text(task, &["Status", "Err"])),
                 "Ports": ports(task),
                 "Group": text(task, &["Group"]),
+                "Role": text(task, &["Status", "Role"]),
             })
         })
         .collect()

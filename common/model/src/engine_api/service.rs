@@ -285,6 +285,8 @@ document! {
         pub hostname: String,
         /// `true` if an update or rollback of the service is unfinished, and this task already matches the new spec.
         pub updated: bool,
+        /// `primary` or `standby`, if the service has a primary task.
+        pub role: String,
         /// Why the task waits, or why it has failed.
         pub error: String,
         /// Cause of `error`, such as `port-in-use`. Empty if the task only waits for its next step.

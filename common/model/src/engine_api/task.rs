@@ -81,6 +81,8 @@ document! {
         pub container_status: Option<ContainerStatus>,
         /// Extension to Docker's API: `true` if the task can accept connections.
         pub ready: bool,
+        /// Extension to Docker's API: `primary` or `standby`, if the service has a primary task.
+        pub role: String,
         /// Extension to Docker's API: the cause of `err`, such as `port-in-use`. See `TaskCause`.
         pub cause: String,
         /// Extension to Docker's API: last output of a failing health check. Hidden from viewers.

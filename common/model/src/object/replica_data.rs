@@ -41,7 +41,8 @@ pub fn scale_up_warning(before: Option<&Service>, after: &Service) -> Option<Str
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global | ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => 1,
     };
-    if replicas(after) <= before.map_or(1, replicas).max(1) {
+    // The members of a service with a primary task copy the data themselves.
+    if after.spec().has_primary() || replicas(after) <= before.map_or(1, replicas).max(1) {
         return None;
     }
     let [first, second] = [1, 2].map(|slot| exclusive_data(after, after.spec(), slot));

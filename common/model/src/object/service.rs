@@ -394,7 +394,7 @@ impl TaskSpec {
         let mut commands = self.container.health.iter().filter_map(|check| check.test.first());
         commands.any(|kind| kind != "NONE")
             || labels.policy().health.probe().is_some()
-            || self.container.extra.ready.is_some()
+            || self.ready_check(labels).is_some()
     }
 
     /// Returns the cluster networks that the tasks are attached to, without duplicates.

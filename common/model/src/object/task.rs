@@ -227,6 +227,9 @@ pub struct TaskStatus {
     /// `true` if the task can accept connections. Without a ready check, a running task is always ready.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ready: bool,
+    /// Set while the task passes the check for the primary task. Managers replace the time with that of their own clock.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub primary_since: Option<Timestamp>,
     /// On how many of the ports that routes and published ports lead to the container has listened.
     #[serde(default, skip_serializing_if = "is_default")]
     pub open_ports: u16,

@@ -82,6 +82,13 @@ pub struct RestoreJob {
     /// Names of the outdated volumes that keep the previous content. Set before the data changes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub kept: Vec<String>,
+    /// For a service with a primary task: the copies of the other members. They are emptied, and get the data from the
+    /// restored member.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub members: Vec<VolumeCopyId>,
+    /// The copies of members on lost nodes. They become outdated.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lost_members: Vec<VolumeCopyId>,
 }
 
 /// Results of backups and restores. They outlive the job, which the next job replaces.
@@ -98,6 +105,9 @@ pub struct BackupRecord {
     /// The backup with which the last restore has replaced the data. It stays usable until the data has a backup of its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_from: Option<RestoreOrigin>,
+    /// For a service with a primary task: the history in the names of its backups, whichever member has written them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub shared_history: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

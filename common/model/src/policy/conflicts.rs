@@ -21,6 +21,16 @@ const CONFLICTS: &[(SpecProperty, SpecProperty, &str)] = &[
 
     (Cache,            ProtectedCache,        "the volume {} has a backup or a standby copy, so it cannot be a cache. Remove its label swarm.volume.lost, or set swarm.backup and swarm.copy only on the other volumes"),
     (HttpHealthCheck,  TcpHealthCheck,        "a service has one health check. Remove the label swarm.health.http or swarm.health.tcp"),
+    (ReadinessLabel,   SeveralReadinessChecks, "a service has one readiness check. Remove a label swarm.ready.*, or the option --ready-*"),
+
+    (Primary,          SeveralPrimaryChecks,  "a service has one check for its primary task. Remove the label swarm.primary.http or swarm.primary.cmd"),
+    (Primary,          NotReplicated,         "only replicated services can have a primary task. Remove the label swarm.primary.*"),
+    (Primary,          Scaling,               "a service with a primary task cannot scale automatically. Remove the label swarm.scale"),
+    (Primary,          Dnsrr,                 "with the endpoint mode dnsrr, the name of the service would not lead to its primary task. Use the mode vip"),
+    (Primary,          HostPort,              "a port in the mode host would not lead to the primary task. Use the mode ingress"),
+    (Primary,          TemplateInData,        "the name of the {} cannot contain a template in a service with a primary task. Remove it: each member gets its own volume anyway"),
+    (Primary,          StandbyCopy,           "a service with a primary task cannot have standby copies, because an older state of a member can lose confirmed writes. Remove the label swarm.copy"),
+    (Primary,          BackupOfFiles,         "a service with a primary task is restored from a dump, not from the files of a member. Set the labels swarm.backup.command and swarm.restore.command, and remove swarm.backup.mode"),
 
     (ScheduleOption,   NoSchedule,            "the label {} needs the label swarm.schedule"),
     (Schedule,         NotJob,                "only jobs can have the label swarm.schedule: create the service with the mode replicated-job or global-job"),
@@ -122,6 +132,9 @@ mod tests {
                     spec.mode = ServiceMode::ReplicatedJob { concurrent_max: 1, completions: 1001 }
                 }
                 "volume" => spec.task.container.mounts.push(volume),
+                "volume of slot" => {
+                    spec.task.container.mounts.push(Mount { source: "db{{.Task.Slot}}".into(), ..volume })
+                }
                 "cache" => {
                     let mut options = VolumeOptions::default();
                     options.labels.insert("swarm.volume.lost".into(), "empty".into());
@@ -153,6 +166,15 @@ mod tests {
             ("backup=@daily",                                          "needs a named volume"),
             ("cache | copy=1m",                                        "the volume db has a backup or a standby copy"),
             ("health.http=80 | health.tcp=80",                         "one health check"),
+            ("ready.http=80 | ready.cmd=true",                         "one readiness check"),
+            ("primary.http=80 | primary.cmd=true",                     "one check for its primary task"),
+            ("primary.http=80 | global",                               "only replicated services"),
+            ("primary.http=80 | scale=1..2",                           "cannot scale automatically"),
+            ("primary.http=80 | dnsrr",                                "Use the mode vip"),
+            ("primary.http=80 | host port",                            "Use the mode ingress"),
+            ("primary.http=80 | volume of slot",                       "the name of the volume db{{.Task.Slot}}"),
+            ("primary.http=80 | volume | copy=1m",                     "cannot have standby copies"),
+            ("primary.http=80 | volume | backup=@daily",               "is restored from a dump"),
             ("schedule.overlap=allow",                                 "label swarm.schedule.overlap needs"),
             ("schedule=@daily",                                        "only jobs"),
             ("schedule=@daily | large job",                            "job: 1001, at most 1000 are allowed"),

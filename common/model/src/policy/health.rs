@@ -26,9 +26,7 @@ pub(super) const LABELS: &[Label] = &[
         level: FeatureLevel::FIRST,
         values: "a port, such as 5432",
         help: "checks the health of each task with a TCP connection instead of a command",
-        read: LabelReader::Whole(|policy, text| {
-            set(&mut policy.health.tcp, port(text).map(|port| ReadyProbe::Tcp { port }))
-        }),
+        read: LabelReader::Whole(|policy, text| set(&mut policy.health.tcp, tcp_probe(text))),
     },
 ];
 
@@ -45,10 +43,14 @@ impl HealthLabels {
     }
 }
 
-fn http_probe(text: &str) -> Option<ReadyProbe> {
+pub(super) fn http_probe(text: &str) -> Option<ReadyProbe> {
     let (number, path) = text.split_once('/').unwrap_or((text, ""));
     let is_path = path.bytes().all(|byte| byte.is_ascii_graphic());
     is_path.then_some(ReadyProbe::Http { port: port(number)?, path: format!("/{path}") })
+}
+
+pub(super) fn tcp_probe(text: &str) -> Option<ReadyProbe> {
+    port(text).map(|port| ReadyProbe::Tcp { port })
 }
 
 fn port(text: &str) -> Option<u16> {

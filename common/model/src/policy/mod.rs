@@ -30,6 +30,7 @@ pub mod node_age;
 pub mod other_schedulers;
 mod per_port;
 pub mod placement;
+pub mod readiness;
 pub mod rollout;
 pub mod scaling;
 pub mod slot_order;
@@ -57,6 +58,7 @@ pub struct Policy {
     pub fixed_addresses: Vec<IpAddr>,
     pub dependencies: Vec<dependency::ServiceDependency>,
     pub health: health::HealthLabels,
+    pub readiness: readiness::ReadinessLabels,
     pub order: slot_order::OrderLabels,
     pub group: group::GroupLabels,
     pub placement: placement::PlacementLabels,

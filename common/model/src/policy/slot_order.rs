@@ -61,9 +61,10 @@ pub struct SlotOrder {
 }
 
 impl SlotOrder {
-    /// Returns the settings of a replicated service with the label `swarm.order=slots`, and `None` for other services.
+    /// Returns the settings of a replicated service with the label `swarm.order=slots` or a primary task, and `None` for other services.
     pub fn of(spec: &ServiceSpec) -> Option<Self> {
-        let is_ordered = matches!(spec.mode, ServiceMode::Replicated { .. }) && Self::is_requested(spec);
+        let is_ordered = matches!(spec.mode, ServiceMode::Replicated { .. })
+            && (Self::is_requested(spec) || spec.has_primary());
         is_ordered.then(|| Self { wait: spec.policy().order.wait.unwrap_or(ORDER_WAIT_DEFAULT) })
     }
 

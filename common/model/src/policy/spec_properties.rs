@@ -1,7 +1,7 @@
 //! The properties of a spec that the table in `conflicts` combines.
 
-use super::backup::can_be_copied;
-use super::data::{may_be_lost, setting_of_mount};
+use super::backup::{BackupMode, BackupPolicy, can_be_copied};
+use super::data::{copy_interval, may_be_lost, setting_of_mount};
 use super::group::{SharedNamespace, can_be_in_group};
 use super::http::HTTP_PREFIX;
 use super::job::{JobPolicy, OverlapPolicy, RUN_TASKS_MAX, SCHEDULE_LABEL};
@@ -29,6 +29,16 @@ pub enum SpecProperty {
     FixedAddress,
     HttpHealthCheck,
     TcpHealthCheck,
+    /// A label `swarm.ready.*`.
+    ReadinessLabel,
+    SeveralReadinessChecks,
+    Primary,
+    SeveralPrimaryChecks,
+    StandbyCopy,
+    /// A scheduled backup copies the files of a volume.
+    BackupOfFiles,
+    /// The name of a volume or folder contains a template.
+    TemplateInData,
     DataOnNode,
     SingleWriter,
     /// The service or one of its volumes has a schedule for backups.
@@ -81,7 +91,7 @@ impl SpecProperty {
             Self::NotReplicated => !matches!(spec.mode, ServiceMode::Replicated { .. }),
             Self::NotJob => !spec.mode.is_job(),
             Self::SeveralTasks => has_several_tasks(spec, job),
-            Self::OrderedSlots => SlotOrder::is_requested(spec),
+            Self::OrderedSlots => SlotOrder::is_requested(spec) || spec.has_primary(),
             Self::Dnsrr => spec.endpoint_mode() == EndpointMode::Dnsrr,
             Self::HostPort => {
                 let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
@@ -97,6 +107,23 @@ impl SpecProperty {
             Self::FixedAddress => !policy.fixed_addresses.is_empty(),
             Self::HttpHealthCheck => policy.health.http.is_some(),
             Self::TcpHealthCheck => policy.health.tcp.is_some(),
+            Self::ReadinessLabel => !policy.readiness.ready.is_empty(),
+            Self::SeveralReadinessChecks => {
+                policy.readiness.ready.len() + usize::from(spec.task.container.extra.ready.is_some()) > 1
+            }
+            Self::Primary => spec.has_primary(),
+            Self::SeveralPrimaryChecks => policy.readiness.primary.len() > 1,
+            Self::StandbyCopy => {
+                local_data(&spec.task.container).iter().any(|data| copy_interval(spec, data).is_some())
+            }
+            Self::BackupOfFiles => local_data(&spec.task.container).iter().any(|data| {
+                let backups = BackupPolicy::of(spec, data);
+                backups.schedule.is_some() && backups.mode != BackupMode::Command
+            }),
+            Self::TemplateInData => {
+                let mut all = local_data(&spec.task.container).into_iter();
+                return all.find(|data| data.name().contains("{{")).map(|data| data.to_string());
+            }
             Self::DataOnNode => return local_data(&spec.task.container).first().map(ToString::to_string),
             Self::SingleWriter => has_single_writer(spec),
             Self::Backup => policy.backup.schedule.is_some() || mounts.any(requests_backups),
@@ -211,6 +238,7 @@ fn setting_of_main(spec: &ServiceSpec) -> Option<String> {
             (placement.replicas_max_per_node > 0, "a limit of replicas per node"),
             (!spec.task.resources.reservations.generic.is_empty(), "generic resources"),
             (!policy.fixed_addresses.is_empty(), "a fixed address"),
+            (spec.has_primary(), "a primary task"),
         ])
     })
 }

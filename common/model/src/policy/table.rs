@@ -2,19 +2,20 @@
 
 use super::{
     Policy, access, backup, connections, data, dependency, fixed_address, group, health, http, job, node_age,
-    placement, rollout, scaling, slot_order, stack,
+    placement, readiness, rollout, scaling, slot_order, stack,
 };
 use crate::object::{AccessRole, FeatureLevel};
 
 pub const RESERVED_PREFIX: &str = "swarm.";
 
 /// The labels of each feature, with the heading in the help. The order has no other effect.
-pub const SECTIONS: [(&str, &[Label]); 16] = [
+pub const SECTIONS: [(&str, &[Label]); 17] = [
     ("Connections", connections::LABELS),
     ("Fixed addresses", fixed_address::LABELS),
     ("Domains and HTTPS", http::LABELS),
     ("Dependencies", dependency::LABELS),
     ("Health checks", health::LABELS),
+    ("Readiness and the primary task", readiness::LABELS),
     ("Order of tasks", slot_order::LABELS),
     ("Groups of containers", group::LABELS),
     ("Placement", placement::LABELS),

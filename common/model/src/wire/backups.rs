@@ -28,6 +28,8 @@ pub enum BackupOrder {
     /// Receive a backup, check all of it, and report `Ready`. After `Proceed`, replace the content of the volumes. With a
     /// command, `Proceed` first starts the command, and a second `Ready` follows when its task has written the new content.
     Restore { job: RestoreJob, volumes: Vec<RestoredVolume>, command: Option<TaskCommand> },
+    /// Prepare empty content for these volumes, and report `Ready`. After `Proceed`, replace their content.
+    Empty { volumes: Vec<RestoredVolume> },
     /// Access the folder of a target.
     Folder { path: String, action: FolderAction },
 }

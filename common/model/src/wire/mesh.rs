@@ -20,6 +20,7 @@ use crate::object::words::words;
 use crate::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
 use crate::policy::Policy;
 use crate::policy::connections::ConnectionLabels;
+use crate::time::Timestamp;
 
 /// A change to the services and endpoints in the routing mesh of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +79,9 @@ pub struct MeshPolicy {
     /// `true` if all tasks have the same hostname. For other services, this hostname is a further name of the service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_fixed_hostname: bool,
+    /// `true` if only the primary task accepts the connections to the service.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_primary: bool,
 }
 
 /// A route or a published port that leads to another port of the tasks than in an earlier version of the service.
@@ -109,6 +113,7 @@ impl From<&Policy> for MeshPolicy {
             connections: policy.connections.clone(),
             fixed_addresses: policy.fixed_addresses.clone(),
             wake_time: policy.scaling.wake_time(),
+            has_primary: policy.readiness.primary_probe().is_some(),
             ..Self::default()
         }
     }
@@ -141,6 +146,9 @@ pub struct RoutedEndpoint {
     /// Number of the version of the service that the task runs, for statistics.
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: u64,
+    /// See `TaskStatus::primary_since`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub primary_since: Option<Timestamp>,
 }
 
 /// Determines whether a task can open and accept connections through the routing mesh.
@@ -249,8 +257,19 @@ pub fn service_digest(service: &RoutedService) -> u64 {
 
 /// Returns the hash that one endpoint contributes to the digest of a node's assignments.
 pub fn endpoint_digest(endpoint: &RoutedEndpoint) -> u64 {
-    let RoutedEndpoint { task, service, slot, node, addresses, state, hostname: _, version: _ } = endpoint;
+    let RoutedEndpoint {
+        task,
+        service,
+        slot,
+        node,
+        addresses,
+        state,
+        hostname: _,
+        version: _,
+        primary_since,
+    } = endpoint;
     digest_of(3, &encode(&(task, service, slot, node, addresses, state)))
+        .wrapping_add(primary_since.unwrap_or_default().0)
 }
 
 fn digest_of(kind: u64, bytes: &[u8]) -> u64 {
@@ -285,6 +304,7 @@ mod tests {
             state: EndpointState::Serving,
             hostname: String::new(),
             version: 1,
+            primary_since: None,
         };
         let other_port = vec![PortConfig { target: 81, published: 8080, ..PortConfig::default() }];
         let digests = [
@@ -304,6 +324,7 @@ mod tests {
                 addresses: vec![(NetworkId(1), [10, 0, 0, 1].into())],
                 ..endpoint.clone()
             }),
+            endpoint_digest(&RoutedEndpoint { primary_since: Some(Timestamp(1)), ..endpoint.clone() }),
             service_digest(&RoutedService { force_update: 1, ..service.clone() }),
         ];
         let different: std::collections::BTreeSet<u64> = digests.into_iter().collect();

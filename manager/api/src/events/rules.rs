@@ -177,12 +177,19 @@ fn of_task(before: Option<&Task>, after: Option<&Task>, tables: &Tables, at: Tim
             let ready = before.is_serving() == after.is_serving();
             let error = before.status.error == after.status.error;
             let states = before.status.state == after.status.state && before.desired == after.desired;
-            if states && ready && error && before.node == after.node {
+            let is_primary = |task: &Task| task.status.primary_since.is_some();
+            if states
+                && ready
+                && error
+                && is_primary(before) == is_primary(after)
+                && before.node == after.node
+            {
                 return None;
             }
             attributes.set_change("state", &before.status.state, &after.status.state);
             attributes.set_change("desired", &before.desired, &after.desired);
             attributes.set_change("ready", &before.is_serving(), &after.is_serving());
+            attributes.set_change("primary", &is_primary(before), &is_primary(after));
         }
         (None, Some(_)) | (Some(_), None) | (None, None) => attributes.set("state", status.state),
     }

@@ -1,5 +1,6 @@
 //! Selects the tasks to which a forwarded connection can lead. Pure.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use model::object::{NodeState, Task, TaskState};
@@ -12,7 +13,7 @@ const PORT_FORWARD_TASKS_MAX: usize = 5;
 /// Returns the running tasks among `tasks` in the order in which they must be tried, at most `PORT_FORWARD_TASKS_MAX`.
 /// Skips tasks on nodes that are down.
 ///
-/// Ready tasks come first. `draw` is a random number that selects the first one, which distributes the connections
+/// A primary task comes first, and then the ready tasks. `draw` is a random number that selects the first one, which distributes the connections
 /// evenly. Other tasks come last, because they can have become ready in the meantime.
 pub fn select<'t>(tables: &Tables, tasks: impl Iterator<Item = &'t Arc<Task>>, draw: u64) -> Vec<Arc<Task>> {
     let is_available = |task: &&Arc<Task>| {
@@ -25,6 +26,7 @@ pub fn select<'t>(tables: &Tables, tasks: impl Iterator<Item = &'t Arc<Task>>, d
         tasks.filter(is_available).cloned().partition(|task| task.status.ready);
     let first = draw % ready.len().max(1) as u64;
     ready.rotate_left(first as usize);
+    ready.sort_by_key(|task| Reverse(task.status.primary_since));
     ready.extend(others);
     ready.truncate(PORT_FORWARD_TASKS_MAX);
     ready

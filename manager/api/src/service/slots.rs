@@ -84,6 +84,7 @@ impl NewestTask<'_> {
             },
             hostname: task.node.map(|node| hostname(tables, node)).unwrap_or_default(),
             updated: self.updated,
+            role: tables.role_of(task).into(),
             error: match (self.group, task.status.state) {
                 (TaskGroup::Failed, TaskState::Running) => "the node is down".into(),
                 (TaskGroup::Failed | TaskGroup::Waiting, _) => reason(tables, task, now),

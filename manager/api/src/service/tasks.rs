@@ -81,6 +81,7 @@ fn shown(tables: &Tables, task: &Task, specs: &TaskSpecCache) -> ApiTask {
     let service = tables.services.get(task.service).map(|service| &**service);
     let mut shown = task_to_api(task, service, specs.get(task, service));
     shown.status.output = redact::output(specs.role, &shown.status.output);
+    shown.status.role = tables.role_of(task).into();
     shown.networks_attachments = networks.collect();
     shown.group = ready_containers(tables, task);
     if shown.status.err.is_empty() {

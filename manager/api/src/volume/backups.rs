@@ -17,7 +17,7 @@ use tracing::warn;
 use volume_io::{BACKUP_PART_BYTES, BackupStorage, BackupStorageError};
 
 use super::targets::in_time;
-use super::{jobs, select_copy};
+use super::{jobs, select_backed_up_copy};
 use crate::context::{ApiCall, ApiContext, change};
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;
@@ -29,7 +29,7 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
     let control = context.control()?;
     let id = VolumeJobId::generate(&mut SystemRandom);
     change(&*control, &call.caller, |tables| {
-        let copy = select_copy(tables, &request, "--node", |copy| !copy.is_outdated)?;
+        let copy = select_backed_up_copy(tables, &request)?;
         let mode = match request.mode.as_str() {
             "" => backup::policy_or_default(tables, &copy).mode,
             word => word.parse().map_err(|error: UnknownWord| ApiError::invalid(error.to_string()))?,

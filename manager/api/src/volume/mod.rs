@@ -74,6 +74,17 @@ fn select_copy(
     }
 }
 
+/// Returns the copy for a backup or a restore. For a service with a primary task, users need not select a member.
+fn select_backed_up_copy(tables: &Tables, request: &VolumeRequest) -> Result<Arc<VolumeCopy>, ApiError> {
+    let data = find(tables, &request.name)?;
+    let leading =
+        tables.copies_of(&data).find_map(|copy| control::volumes::members::leading_copy(tables, copy));
+    match leading.filter(|_| request.node.is_empty()) {
+        Some(copy) => Ok(copy.clone()),
+        None => select_copy(tables, request, "--node", |copy| !copy.is_outdated),
+    }
+}
+
 /// Finds the volume or folder with this name. Returns an error that suggests a similar name if no task has used it.
 fn find(tables: &Tables, name: &str) -> Result<LocalData, ApiError> {
     let anonymous = LocalData::Anonymous(name.into());

@@ -39,6 +39,7 @@ pub(crate) async fn release(context: &ApiContext, mut call: ApiCall) -> ApiResul
         if released.iter().any(|copy| findings.is_lost(tables, copy)) {
             released.retain(|copy| findings.is_lost(tables, copy));
         }
+        released.iter().try_for_each(|copy| check_idle(tables, copy))?;
         // A task keeps its changed project files until the next deployment replaces the task.
         check_unused(tables, &data, |node| {
             !data.is_project() && released.iter().any(|copy| copy.node == node)
@@ -131,18 +132,8 @@ impl Selection<'_> {
         let Selection { mut chosen, found, findings, is_node_off } = self;
         let others = replaced_copies(tables, &chosen, findings);
         check_unused(tables, &chosen.data, |node| others.iter().any(|copy| copy.node == node))?;
-        // A job that updates a standby copy does not block the recovery, because it fails when its
-        // source becomes outdated.
-        let is_busy = |copy: &&VolumeCopy| {
-            tables.active_job(copy).is_some_and(|job| job.kind != VolumeJobKind::Standby)
-        };
-        if let Some(copy) = others.iter().chain([&chosen]).find(is_busy) {
-            return Err(ApiError::conflict(format!(
-                "the {} is being copied: wait, or use `swarm volume cancel {}`",
-                copy.data,
-                copy.data.name()
-            )));
-        }
+        others.iter().chain([&chosen]).try_for_each(|copy| check_idle(tables, copy))?;
+        check_no_older_member(tables, &chosen)?;
         if !is_node_off {
             others.iter().try_for_each(|copy| check_fenced(tables, copy))?;
         }
@@ -164,6 +155,33 @@ impl Selection<'_> {
             .filter_map(|copy| give_up(tables, VolumeCopy { is_standby: false, ..copy }, findings));
         Ok(given_up.chain([write(tables, chosen)]).collect())
     }
+}
+
+/// A job that updates a standby copy is no obstacle, because it fails when its source becomes outdated.
+fn check_idle(tables: &Tables, copy: &VolumeCopy) -> Result<(), ApiError> {
+    if tables.active_job(copy).is_none_or(|job| job.kind == VolumeJobKind::Standby) {
+        return Ok(());
+    }
+    Err(ApiError::conflict(format!(
+        "the {} is being copied: wait, or use `swarm volume cancel {}`",
+        copy.data,
+        copy.data.name()
+    )))
+}
+
+/// A member that returns with an older state can become the primary, and lose confirmed writes.
+fn check_no_older_member(tables: &Tables, chosen: &VolumeCopy) -> Result<(), ApiError> {
+    let service = volumes::members::service_of(tables, chosen).filter(|_| chosen.is_outdated);
+    let Some(service) = service.filter(|service| tables.primary_task(service.id).is_some()) else {
+        return Ok(());
+    };
+    Err(ApiError::conflict(format!(
+        "the primary task of {} has newer data. Delete this copy with `swarm volume rm {} --node {}`, so that a new member can \
+         start there",
+        service.name(),
+        chosen.data.name_in_command(),
+        chosen.node
+    )))
 }
 
 /// Returns the copies that `chosen` replaces. Other replicas keep their own data.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use control::volumes::{StoredJob, restore};
+use control::volumes::{StoredJob, members, restore};
 use model::engine_api::volume::{StoredBackup, VolumeRequest};
 use model::object::backup_name::BackupName;
 use model::object::volume::is_volume_name;
@@ -25,7 +25,7 @@ use super::backups::{read_target, shown, target_name};
 use super::inspect::NodeFindings;
 use super::recover::check_fenced;
 use super::targets::in_time;
-use super::{jobs, new_copy, ready_node, select_copy};
+use super::{jobs, new_copy, ready_node, select_backed_up_copy};
 use crate::context::{ApiCall, ApiContext, change};
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;
@@ -62,6 +62,8 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
         sealed_key: Vec::new(),
         allows_privileged_files: request.allow_privileged_files,
         kept: Vec::new(),
+        members: Vec::new(),
+        lost_members: Vec::new(),
     };
     // Select the node first, because only this node may get the key.
     let node = plan(&tables, &request, None, &job, control.now())?.1.job.target;
@@ -91,7 +93,8 @@ fn plan(
     let (copy, requested) = restored_copy(tables, request)?;
     let refused = |reason: String| ApiError::conflict(format!("cannot restore the {}: {reason}", copy.data));
     // The node can have returned, or an earlier command has already restored the volume, which now has newer data.
-    if request.node_is_off && !tables.is_lost(copy.node) {
+    let is_lost = |copy: &Arc<VolumeCopy>| tables.is_lost(copy.node);
+    if request.node_is_off && !is_lost(&copy) && !members::all_copies(tables, &copy).any(is_lost) {
         let node = &copy.hostname;
         return Err(refused(format!(
             "it is on {node}, which is not lost. To replace its data, omit --node-is-off"
@@ -101,7 +104,11 @@ fn plan(
         restore::start(tables, copy.clone(), selected.or(requested), job.clone(), now, &mut SystemRandom)
             .map_err(|refusal| refused(format!("{refusal:#}")))?;
     if !request.node_is_off {
-        stored.copies.iter().try_for_each(|copy| check_fenced(tables, copy))?;
+        stored
+            .copies
+            .iter()
+            .chain(stored.lost_members(tables))
+            .try_for_each(|copy| check_fenced(tables, copy))?;
     }
     Ok((changes, stored))
 }
@@ -129,7 +136,7 @@ fn restored_copy(
         ([copy], Some(node)) if node != copy.node && others.iter().all(|other| other.node != node) => {
             Ok((Arc::clone(copy), Some(node)))
         }
-        _ => Ok((select_copy(tables, request, "--node", |copy| !copy.is_outdated)?, None)),
+        _ => Ok((select_backed_up_copy(tables, request)?, None)),
     }
 }
 

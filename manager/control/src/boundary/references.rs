@@ -139,7 +139,7 @@ fn of_labels<'a>(tables: &'a Tables, service: &Service, spec: &ServiceSpec) -> V
         dependencies, placement, rollout, scaling,
         http: _, group: _, // read below, together with other labels
         backup: _, // all stacks may write to all targets
-        connections: _, proxy_protocol: _, fixed_addresses: _, health: _, order: _, job: _, data: _, stack: _,
+        connections: _, proxy_protocol: _, fixed_addresses: _, health: _, readiness: _, order: _, job: _, data: _, stack: _,
         node_age: _, access: _, access_stacks: _, entry_target: _, prometheus: _, used: _,
     } = spec.policy();
     let labels = &spec.labels;

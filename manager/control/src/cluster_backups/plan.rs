@@ -13,7 +13,7 @@ use model::time::Timestamp;
 use store::Tables;
 
 use crate::placement::policy_of;
-use crate::volumes::{backup, restore, users};
+use crate::volumes::{backup, members, restore, users};
 
 /// A backup whose name is further in the future is ignored, because it would win against all later backups.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);
@@ -47,7 +47,10 @@ pub fn plan(
         .map(|(name, _)| name)
         .filter(|name| name.is_of_volumes() && name.time.since(now) < CLOCK_SKEW_MAX)
         .collect();
-    let lost = tables.volume_copies.iter().filter(|copy| !copy.is_outdated && is_lost(copy.node));
+    let lost = tables
+        .volume_copies
+        .iter()
+        .filter(|copy| !copy.is_outdated && is_lost(copy.node) && !members::is_covered(tables, copy));
     let mut volumes: Vec<_> = lost.filter_map(|copy| lost_volume(tables, copy, &backups)).collect();
     volumes.sort_by(|one, other| one.name.cmp(&other.name));
     let is_unknown = |name: &&String| tables.copies_of(&LocalData::Volume((*name).clone())).next().is_none();

@@ -9,8 +9,8 @@ use super::{ProblemView, cluster, sockets};
 use crate::cluster_backups::problems::{is_outside, obstacle_for_cluster, obstacle_for_volume};
 use crate::placement::policy_of;
 use crate::services::problems::advice::command;
-use crate::volumes::backup;
 use crate::volumes::problems::backups;
+use crate::volumes::{backup, members};
 
 pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     let Some(settings) = view.tables.cluster() else { return Vec::new() };
@@ -20,11 +20,12 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
         no_entry_address(view, settings),
         no_cluster_backup(view),
     ];
-    let of_volumes = view.tables.volume_copies.iter().map(|copy| {
-        no_backup(view, copy)
-            .or_else(|| backup_next_to_data(view, copy))
-            .or_else(|| not_restorable(view, copy))
-    });
+    let of_volumes =
+        view.tables.volume_copies.iter().filter(|copy| !members::is_covered(view.tables, copy)).map(|copy| {
+            no_backup(view, copy)
+                .or_else(|| backup_next_to_data(view, copy))
+                .or_else(|| not_restorable(view, copy))
+        });
     of_cluster.into_iter().chain(of_volumes).flatten().chain(sockets::privileged_services(view)).collect()
 }
 

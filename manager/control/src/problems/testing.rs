@@ -7,10 +7,13 @@ use model::engine_api::problem::Problem;
 use model::engine_api::system::{RaftMemberStatus, RaftStatus};
 use model::identity::RootAuthority;
 use model::object::cluster::Authority;
+use model::object::container::Mount;
 use model::object::node::{IssuedNodeCertificate, ManagerRecord};
 use model::object::sensitive::Sensitive;
 use model::object::{
-    Cluster, ClusterId, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState, NodeStateReason,
+    Cluster, ClusterId, LocalData, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState,
+    NodeStateReason, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskSlot, TaskState,
+    VolumeCopy, VolumeCopyId,
 };
 use model::time::Timestamp;
 use store::Tables;
@@ -69,6 +72,36 @@ impl TestView {
             tables.set(node.id, Some(Arc::new(node)));
         }
         Self { tables, raft, unreachable: Vec::new(), now: NOW }
+    }
+
+    /// Adds the service `db` with these labels. Slot 1 runs on `n1`, and so on, each with a copy of the volume `data`. In
+    /// `roles`, `P` claims the role, later than the slots before it, `s` is a standby, and `-` is not ready.
+    pub fn add_members(&mut self, roles: &str, labels: &[(&str, &str)]) -> Service {
+        let mut spec = ServiceSpec {
+            name: "db".into(),
+            labels: labels.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+            mode: ServiceMode::Replicated { replicas: roles.len() as u64 },
+            ..ServiceSpec::default()
+        };
+        spec.task.container.mounts =
+            vec![Mount { source: "data".into(), target: "/data".into(), ..Mount::default() }];
+        let service = Service::new(ServiceId(1), spec, ago(600));
+        for (slot, role) in (1..).zip(roles.chars()) {
+            let id = u128::from(slot);
+            let mut task = Task::new(TaskId(id), service.id, TaskSlot::Number(slot), 1, TaskState::Running);
+            task.node = Some(NodeId(id));
+            task.status.state = TaskState::Running;
+            task.status.ready = role != '-';
+            task.status.primary_since = (role == 'P').then(|| ago(100 - slot));
+            self.tables.set(task.id, Some(Arc::new(task)));
+            let new = VolumeCopy::new(VolumeCopyId(id), LocalData::Volume("data".into()), NodeId(id));
+            let mut copy = self.tables.volume_copies.get(new.id).map_or(new, |copy| VolumeCopy::clone(copy));
+            copy.users.insert("db".into(), [slot].into());
+            self.tables.set(copy.id, Some(Arc::new(copy)));
+            self.node(id, |node| node.description.as_mut().unwrap().runtimes = ["docker".into()].into());
+        }
+        self.tables.set(service.id, Some(Arc::new(service.clone())));
+        service
     }
 
     pub fn node(&mut self, id: u128, change: impl FnOnce(&mut Node)) -> &mut Self {

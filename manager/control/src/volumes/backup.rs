@@ -22,7 +22,7 @@ use store::{ProposedChange, Tables};
 use super::group::{group, tasks_using};
 use super::rules::reachable;
 use super::steps::{JobRequest, create_job, new_job, start};
-use super::{StoredJob, active_jobs};
+use super::{StoredJob, active_jobs, members};
 use crate::services::data::stop_for_job::can_stop_tasks;
 
 /// Limits of the pause after a failed backup, which doubles with each failure. The schedule can start a backup earlier.
@@ -70,7 +70,7 @@ pub fn scheduled_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
     if copy.is_outdated || matches!(copy.data, LocalData::Folder(_)) || tables.is_being_restored() {
         return None;
     }
-    let (service, policy) = policy(tables, copy)?;
+    let (service, policy) = policy(tables, copy).filter(|_| !members::is_covered(tables, copy))?;
     let first = copy.meta.created_at.max(service.current.at);
     policy.schedule?.next_after(copy.backups.last_at.unwrap_or(first))
 }
@@ -145,14 +145,14 @@ pub(super) fn volumes_together(tables: &Tables, copy: &Arc<VolumeCopy>) -> Vec<A
 }
 
 /// Returns the name of the backup that a job writes, which has begun at `time`.
-pub fn name(stored: &StoredJob, time: Timestamp) -> anyhow::Result<BackupName> {
+pub fn name(tables: &Tables, stored: &StoredJob, time: Timestamp) -> anyhow::Result<BackupName> {
     let first = stored.copies.first().context("the job has no volume")?;
     let user = first.users.iter().find_map(|(service, slots)| Some(format!("{service}.{}", slots.first()?)));
     let name = BackupName {
         time,
         volumes: stored.copies.iter().map(|copy| copy.data.name().into()).collect(),
         user: user.unwrap_or("unused".into()),
-        history: first.history(),
+        history: members::backup_history(tables, first),
         content: if writes_dump(&stored.job.kind) { BackupContent::Dump } else { BackupContent::Files },
         is_manual: matches!(stored.job.kind, VolumeJobKind::Backup { is_scheduled: false, .. }),
     };
@@ -174,6 +174,11 @@ pub fn command(tables: &Tables, stored: &StoredJob) -> anyhow::Result<Option<Tas
     let name = service.name();
     let task = tasks.find(|task| task.should_run() && task.status.state == TaskState::Running);
     let task = task.with_context(|| format!("no task of {name} is running with the {}", copy.data))?;
+    if service.spec().has_primary()
+        && tables.primary_task(service.id).is_none_or(|primary| primary.id != task.id)
+    {
+        bail!("{name}.{} is not the primary task, so its data can be incomplete", task.slot);
+    }
     // An operator can have set the label, and a change of labels replaces no task.
     if service.sandboxed_stack().is_some() && !service.is_spec_sandboxed(task.spec) {
         bail!(
@@ -211,11 +216,12 @@ pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> a
         VolumeJobKind::Backup { mode, .. } => *mode == BackupMode::Stop,
         _ => !stored.restores_elsewhere(),
     };
-    let tasks = stored
-        .copies
-        .iter()
-        .filter(|_| stops_tasks)
-        .flat_map(|copy| tasks_using(tables, &copy.data, copy.node));
+    stored.copies.iter().filter(|_| stops_tasks).try_for_each(|copy| check_can_stop(tables, copy))?;
+    members::check(tables, stored)
+}
+
+pub(super) fn check_can_stop(tables: &Tables, copy: &VolumeCopy) -> anyhow::Result<()> {
+    let tasks = tasks_using(tables, &copy.data, copy.node);
     let mut services = tasks.filter_map(|task| tables.services.get(task.service));
     match services.find(|service| !can_stop_tasks(service)) {
         Some(service) => Err(anyhow!(
@@ -231,7 +237,9 @@ pub(super) fn record_result(tables: &Tables, stored: &mut StoredJob, at: Timesta
     let job = &stored.job;
     for copy in &mut stored.copies {
         let planned = policy_or_default(tables, copy);
+        let shared_history = members::service_of(tables, copy).map(|_| members::backup_history(tables, copy));
         let record = &mut Arc::make_mut(copy).backups;
+        record.shared_history = shared_history;
         match &job.kind {
             // An additional backup in another place or mode does not replace a scheduled one.
             VolumeJobKind::Backup { target, mode, .. }

@@ -1,6 +1,6 @@
 //! When the leader starts a scheduled backup, a standby copy or a move back, so that it never has to poll.
 
-use model::object::{Node, Service, VolumeJobId};
+use model::object::{Node, Service, Task, VolumeJobId};
 use model::time::Timestamp;
 use store::{AppliedChange, ProposedChange, Tables};
 
@@ -41,7 +41,11 @@ pub fn can_make_due(change: &AppliedChange) -> bool {
             let state = |node: &Node| node.status.state;
             before.as_deref().map(state) != after.as_deref().map(state)
         }
-        AppliedChange::Task { after, .. } => after.as_deref().is_some_and(move_back::cannot_start),
+        AppliedChange::Task { before, after } => {
+            let role = |task: &Task| task.status.primary_since;
+            after.as_deref().is_some_and(move_back::cannot_start)
+                || before.as_deref().and_then(role) != after.as_deref().and_then(role)
+        }
         AppliedChange::Cluster { .. }
         | AppliedChange::Payload { .. }
         | AppliedChange::Network { .. }

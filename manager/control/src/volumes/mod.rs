@@ -5,6 +5,7 @@
 //! - `stamps`: the generations that a job gives to the data. `due`: when the leader starts a job by itself.
 //! - `backup`: the labels that apply to a volume, and when its backup is due. `restore`: which backup replaces which volumes.
 //!   `importer`: the temporary service that turns a dump into files.
+//! - `members`: backups and restores of a service with a primary task.
 //! - `move_back`: undoes a move whose tasks cannot start. `leases`: which task may write to shared data.
 //!
 //! The source stays the current copy until the last step, which is a single proposal. A job can therefore fail at any
@@ -17,6 +18,7 @@ mod due;
 pub(crate) mod group;
 pub mod importer;
 pub mod leases;
+pub mod members;
 mod move_back;
 pub(crate) mod problems;
 pub mod restore;
@@ -47,6 +49,8 @@ pub struct StoredJob {
     pub source: NodeId,
     /// Sorted by name.
     pub copies: Vec<Arc<VolumeCopy>>,
+    /// The copies on other nodes that a restore empties (`RestoreJob::members`).
+    pub members: Vec<Arc<VolumeCopy>>,
 }
 
 pub fn active_jobs(tables: &Tables) -> impl Iterator<Item = &Arc<VolumeJob>> {
@@ -81,7 +85,9 @@ impl StoredJob {
     pub fn find(tables: &Tables, id: VolumeJobId) -> Option<Self> {
         let job = tables.volume_jobs.get(id)?;
         let copies: Vec<_> = copies_of(tables, job).cloned().collect();
-        Some(Self { job: VolumeJob::clone(job), source: copies.first()?.node, copies })
+        let ids = if let VolumeJobKind::Restore(restore) = &job.kind { &restore.members[..] } else { &[] };
+        let members = ids.iter().filter_map(|id| tables.volume_copies.get(*id)).cloned().collect();
+        Some(Self { job: VolumeJob::clone(job), source: copies.first()?.node, copies, members })
     }
 
     /// Returns `true` for a restore that replaces the copies of a lost node with new ones on another node.

@@ -13,10 +13,10 @@ use model::time::Timestamp;
 use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::StoredJob;
-use super::backup;
 use super::group::{group, users};
 use super::importer::DumpImport;
 use super::steps::{JobRequest, new_job, start_on_suitable_node};
+use super::{backup, members};
 
 /// Returns the newest backup of the volume `copy`. Fails if this backup could contain another volume with the same name.
 /// Each replica has such a volume, and a service that starts in a new cluster creates an empty one.
@@ -28,14 +28,15 @@ pub fn newest<'a>(
     let name = copy.data.name();
     let candidates: Vec<_> =
         stored.filter(|backup| backup.volumes.iter().any(|volume| volume == name)).collect();
-    if (tables.is_lost(copy.node) || copy.backups.restored_from.is_some())
+    let is_member = members::service_of(tables, copy).is_some();
+    if (is_member || tables.is_lost(copy.node) || copy.backups.restored_from.is_some())
         && let Some(own) = newest_own(tables, copy, candidates.iter().copied())
     {
         return Ok(own);
     }
     let newest = candidates.iter().copied().max().context("the target has no backup of it")?;
     let has_replicas =
-        tables.copies_of(&copy.data).any(|other| !other.is_outdated && other.node != copy.node);
+        !is_member && tables.copies_of(&copy.data).any(|other| !other.is_outdated && other.node != copy.node);
     if has_replicas || candidates.iter().any(|other| other.history != newest.history) {
         bail!(
             "several replicas or clusters have a volume with this name. Select one of `swarm volume backups {name}`"
@@ -51,7 +52,11 @@ pub(crate) fn newest_own<'a>(
     backups: impl Iterator<Item = &'a BackupName>,
 ) -> Option<&'a BackupName> {
     // A backup of several volumes has the history of the first one.
-    let histories: Vec<u64> = group(tables, copy).iter().map(|copy| copy.history()).collect();
+    let mut histories = Vec::new();
+    for copy in group(tables, copy) {
+        histories.extend([copy.history(), members::backup_history(tables, &copy)]);
+        histories.extend(members::all_copies(tables, &copy).map(|other| other.history()));
+    }
     let is_origin = |backup: &BackupName| {
         copy.backups.restored_from.as_ref().is_some_and(|origin| origin.backup == backup.to_string())
     };
@@ -113,6 +118,8 @@ pub fn start(
             });
         }
     }
+    members::add_to_restore(tables, &mut stored);
+    members::check(tables, &stored)?;
     DumpImport::of(tables, &stored)?;
     Ok((start_on_suitable_node(tables, &mut stored, &request)?, stored))
 }
@@ -138,10 +145,10 @@ fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> anyhow::Result
     Ok(())
 }
 
-/// Returns the name of the volume that keeps what the restore of `copy` replaces on its target, or `None` if no task has
+/// Returns the name of the volume that keeps what the restore of `copy` replaces on `node`, or `None` if no task has
 /// written there.
-pub fn kept_name(tables: &Tables, job: &VolumeJob, copy: &VolumeCopy, began_at: Timestamp) -> Option<String> {
-    let replaced = tables.copy_on(&copy.data, job.target)?;
+pub fn kept_name(tables: &Tables, node: NodeId, copy: &VolumeCopy, began_at: Timestamp) -> Option<String> {
+    let replaced = tables.copy_on(&copy.data, node)?;
     let has_content = replaced.is_outdated || !replaced.users.is_empty();
     has_content.then(|| format!("{}{REPLACED_INFIX}{}", copy.data.name(), began_at.to_compact()))
 }
@@ -154,17 +161,20 @@ pub(super) fn keep(
     now: Timestamp,
     random: &mut dyn Random,
 ) -> Vec<ProposedChange> {
-    let target = stored.job.target;
+    let restored = stored.copies.iter().map(|copy| (copy, stored.job.target));
+    let replaced: Vec<_> = restored.chain(stored.members.iter().map(|copy| (copy, copy.node))).collect();
     let mut changes = Vec::new();
-    for copy in &stored.copies {
-        let name = kept_name(tables, &stored.job, copy, began_at);
+    for (copy, target) in replaced {
+        let name = kept_name(tables, target, copy, began_at);
         let (Some(name), Some(replaced)) = (name, tables.copy_on(&copy.data, target)) else { continue };
         let data = LocalData::Volume(name.clone());
         // The kept volume may be recorded already, because the leader repeats a step whose outcome is unknown.
         if let VolumeJobKind::Restore(job) = &mut stored.job.kind
             && tables.copy_on(&data, target).is_none()
         {
-            job.kept.push(name);
+            if !job.kept.contains(&name) {
+                job.kept.push(name);
+            }
             changes.push(ProposedChange::VolumeCopy(ObjectWrite::create(VolumeCopy {
                 hostname: replaced.hostname.clone(),
                 is_outdated: true,
@@ -184,7 +194,9 @@ pub(super) fn may_have_changed_data(job: &VolumeJob) -> bool {
 
 /// Returns the end of the reason for a job that fails in its current phase.
 pub(super) fn state_after_failure(job: &VolumeJob) -> &'static str {
+    let has_members = matches!(&job.kind, VolumeJobKind::Restore(restore) if !restore.members.is_empty());
     match may_have_changed_data(job) {
+        true if has_members => ". The members can have different data now: repeat the restore",
         true => ". All volumes have either their old content or the complete backup",
         false if matches!(job.kind, VolumeJobKind::Restore(_)) => ". The data is unchanged",
         false => "",

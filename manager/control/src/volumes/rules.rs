@@ -22,7 +22,7 @@ const JOB_VOLUMES_MAX: usize = 64;
 
 /// Returns the reason if the job must not start or continue.
 pub fn check(tables: &Tables, stored: &StoredJob) -> anyhow::Result<()> {
-    let StoredJob { job, source, copies } = stored;
+    let StoredJob { job, source, copies, .. } = stored;
     if !stored.restores_elsewhere() {
         reachable(tables, *source)?;
     } else if !tables.is_lost(*source) {

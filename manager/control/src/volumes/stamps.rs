@@ -13,7 +13,8 @@ use super::StoredJob;
 pub(super) fn reserve(stored: &mut StoredJob, now: Timestamp) {
     record_failure(stored);
     if !matches!(stored.job.kind, VolumeJobKind::Backup { .. }) {
-        let generations = stored.copies.iter().map(|copy| copy.expected.next_generation(now));
+        let generations =
+            stored.copies.iter().chain(&stored.members).map(|copy| copy.expected.next_generation(now));
         stored.job.generation = generations.max().unwrap_or_default();
     }
 }
@@ -30,7 +31,9 @@ pub(super) fn record_failure(stored: &mut StoredJob) {
 /// tasks can then start with the retired source, which gets a higher generation than the unused copy on the target.
 fn record_issued(stored: &mut StoredJob) {
     let job = &stored.job;
-    for copy in stored.copies.iter_mut().filter(|_| job.generation > 0).map(Arc::make_mut) {
+    for copy in
+        stored.copies.iter_mut().chain(&mut stored.members).filter(|_| job.generation > 0).map(Arc::make_mut)
+    {
         copy.expected.issued = copy.expected.issued.max(job.generation.saturating_add(2));
     }
 }
@@ -51,6 +54,9 @@ pub(super) fn record_success(stored: &mut StoredJob) {
                     job.stamp_changes().0.map_or(copy.expected, |change| changed(copy.expected, change))
             }
         }
+    }
+    for copy in stored.members.iter_mut().map(Arc::make_mut) {
+        copy.expected = restored_stamp(job, copy).into();
     }
     record_issued(stored);
 }

@@ -14,7 +14,7 @@ use store::{ObjectWrite, ProposedChange, Tables};
 use super::group::{group, tasks_using, users};
 use super::importer::DumpImport;
 use super::rules::check;
-use super::{StoredJob, backup, importer, removal, restore, stamps, standby};
+use super::{StoredJob, backup, importer, members, removal, restore, stamps, standby};
 use crate::placement;
 
 /// Maximum number of transfers of one job. If the leader changes more often, the job fails.
@@ -97,7 +97,8 @@ pub(super) fn start_on_suitable_node(
 
 /// Returns an error if a job other than a standby copy is using the volumes.
 pub(super) fn check_idle(tables: &Tables, stored: &StoredJob) -> anyhow::Result<()> {
-    let mut jobs = stored.copies.iter().filter_map(|copy| Some((copy, tables.active_job(copy)?)));
+    let mut jobs =
+        stored.copies.iter().chain(&stored.members).filter_map(|copy| Some((copy, tables.active_job(copy)?)));
     let Some((copy, job)) = jobs.find(|(_, job)| job.kind != VolumeJobKind::Standby) else { return Ok(()) };
     let data = &copy.data;
     let name = copy.data.name();
@@ -201,7 +202,10 @@ pub fn advance(
         }
     }
     standby::record_result(&mut stored, now);
-    changes.extend(changed_copies(tables, stored.copies));
+    if !stored.job.is_active() {
+        stored.members = members::with_result(tables, &stored, stored.job.phase == VolumeJobPhase::Done);
+    }
+    changes.extend(changed_copies(tables, [stored.copies, stored.members].concat()));
     changes.push(ProposedChange::VolumeJob(ObjectWrite::update(stored.job)));
     changes
 }
@@ -228,12 +232,12 @@ pub(super) fn new_job(tables: &Tables, request: &JobRequest, now: Timestamp) -> 
         output: String::new(),
         undoes: None,
     };
-    StoredJob { job, source: request.copy.node, copies }
+    StoredJob { job, source: request.copy.node, copies, members: Vec::new() }
 }
 
 /// Returns the changes that store a new job, and delete the standby jobs in progress that it replaces.
 pub(super) fn create_job(tables: &Tables, stored: StoredJob) -> Vec<ProposedChange> {
-    let StoredJob { mut job, mut copies, .. } = stored;
+    let StoredJob { mut job, mut copies, mut members, .. } = stored;
     let replaced: BTreeMap<_, _> =
         copies.iter().filter_map(|copy| tables.active_job(copy)).map(|job| (job.id, removal(job))).collect();
     copies.sort_by(|one, other| one.data.cmp(&other.data));
@@ -241,7 +245,10 @@ pub(super) fn create_job(tables: &Tables, stored: StoredJob) -> Vec<ProposedChan
         Arc::make_mut(copy).job = Some(job.id);
         job.copies.push(copy.id);
     }
-    let mut changes = changed_copies(tables, copies);
+    for copy in &mut members {
+        Arc::make_mut(copy).job = Some(job.id);
+    }
+    let mut changes = changed_copies(tables, [copies, members].concat());
     changes.push(ProposedChange::VolumeJob(ObjectWrite::create(job)));
     changes.extend(replaced.into_values());
     changes

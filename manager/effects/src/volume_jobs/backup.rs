@@ -25,7 +25,7 @@ impl JobRunner {
     ) -> anyhow::Result<JobStep> {
         let tables = self.host.local_tables();
         let target = backup::target(&tables, target)?;
-        let name = backup::name(stored, stored.job.since)?;
+        let name = backup::name(&tables, stored, stored.job.since)?;
         let storage = BackupStorage::open(&*self.host, &target.location).await?;
         let folder = format!("{}/", name.folder());
         // The service is not interrupted for a target that is unavailable.

@@ -1,11 +1,13 @@
 //! Carries out restores. The node prepares the new content next to the volumes, and replaces them in one last step.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use control::Tables;
 use control::volumes::importer::{self, DumpImport};
 use control::volumes::{JobStep, StoredJob, backup, restore, restored_stamp};
-use model::object::volume_job::RestoreJob;
+use model::object::volume_job::{RestoreJob, VolumeJob};
+use model::object::{NodeId, VolumeCopy};
 use model::wire::backups::{BackupOrder, RestoredVolume, TaskCommand};
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::Instant;
@@ -26,7 +28,8 @@ impl JobRunner {
             Some(import) => Some(self.wait_for_importer(import, stored).await?),
             None => None,
         };
-        let volumes = restored_volumes(&tables, stored, import.as_ref());
+        let volumes =
+            restored_volumes(&tables, &stored.job, stored.job.target, &stored.copies, import.as_ref());
         let order = VolumeOrder::Backup(BackupOrder::Restore { job: job.clone(), volumes, command });
         let mut node = NodeOrder::send(&*self.host, stored.job.target, &order).await?;
         node.expect(VolumeReport::Ready, VOLUME_STALL_MAX).await?;
@@ -43,15 +46,34 @@ impl JobRunner {
             node.proceed().await?;
             self.follow(&mut node, VolumeReport::Ready, stored).await?;
         }
-        if !stored.restores_elsewhere() {
+        let mut nodes = vec![node];
+        nodes.extend(self.prepare_members(&tables, stored).await?);
+        if !stored.restores_elsewhere() || !stored.members.is_empty() {
             self.stop_tasks().await?;
         }
         // Record the volumes that keep the old content before the node proceeds, because the node can complete the
         // restore even after this job has failed.
         self.record(JobStep::Keep { began_at: stored.job.since }).await;
-        node.proceed().await?;
-        self.follow(&mut node, VolumeReport::Done, stored).await?;
+        // The restored member comes first, so that no other member is emptied in vain.
+        for node in &mut nodes {
+            node.proceed().await?;
+            self.follow(node, VolumeReport::Done, stored).await?;
+        }
         Ok(JobStep::Finish { copied_at: self.host.now() })
+    }
+
+    /// Returns an order for the node of each other member, which empties its volumes when it proceeds.
+    async fn prepare_members(&self, tables: &Tables, stored: &StoredJob) -> anyhow::Result<Vec<NodeOrder>> {
+        let mut orders = Vec::new();
+        for (node, copies) in stored.members_by_node() {
+            let volumes = restored_volumes(tables, &stored.job, node, &copies, None);
+            let mut order =
+                NodeOrder::send(&*self.host, node, &VolumeOrder::Backup(BackupOrder::Empty { volumes }))
+                    .await?;
+            order.expect(VolumeReport::Ready, VOLUME_STALL_MAX).await?;
+            orders.push(order);
+        }
+        Ok(orders)
     }
 
     async fn wait_for_importer(
@@ -77,13 +99,15 @@ impl JobRunner {
 
 fn restored_volumes(
     tables: &Tables,
-    stored: &StoredJob,
+    job: &VolumeJob,
+    node: NodeId,
+    copies: &[Arc<VolumeCopy>],
     import: Option<&DumpImport<'_>>,
 ) -> Vec<RestoredVolume> {
-    let volumes = stored.copies.iter().enumerate().map(|(index, copy)| RestoredVolume {
+    let volumes = copies.iter().enumerate().map(|(index, copy)| RestoredVolume {
         name: copy.data.name().into(),
-        kept_as: restore::kept_name(tables, &stored.job, copy, stored.job.since),
-        stamp: restored_stamp(&stored.job, copy),
+        kept_as: restore::kept_name(tables, node, copy, job.since),
+        stamp: restored_stamp(job, copy),
         owner: tables.stack_access().stack_of_name(copy.data.name()).map(Into::into),
         imported_at: import.map(|import| import.paths[index].into()),
     });

@@ -98,6 +98,7 @@ pub fn endpoint(attachment: &Attachment) -> RoutedEndpoint {
         node: attachment.node,
         addresses: attachment.addresses(),
         state: if is_serving { EndpointState::Serving } else { EndpointState::Starting },
+        primary_since: None,
         hostname: super::mesh::default_hostname(&attachment.status).unwrap_or_default(),
         version: 0,
     }

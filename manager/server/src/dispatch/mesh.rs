@@ -301,6 +301,7 @@ pub fn endpoint(tables: &Tables, task: &Task) -> Option<RoutedEndpoint> {
         state,
         hostname: hostname(tables, task).or_else(|| default_hostname(&task.status)).unwrap_or_default(),
         version: task.spec,
+        primary_since: task.status.primary_since.filter(|_| is_running && task.should_run()),
     })
 }
 

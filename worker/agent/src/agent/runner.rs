@@ -13,6 +13,7 @@ mod group;
 mod health;
 mod last_output;
 mod listener;
+mod primary;
 mod project_files;
 mod route_check;
 mod running;
@@ -271,7 +272,7 @@ impl TaskRunner {
             lacks_credentials: self.desired.lacks_credentials,
             missing_payload: missing,
             refresh_due: !self.are_files_current && missing.is_none() && has_refreshing_files(container),
-            has_ready_check: container.extra.ready.is_some(),
+            has_ready_check: self.ready_check().is_some(),
             probed_health: self.health.as_ref().map(|health| &health.current),
         }
     }
@@ -556,6 +557,8 @@ impl TaskRunner {
 
     fn publish(&mut self) {
         self.status.at = self.shared.now();
+        // A task that stops, ends or restarts loses its role.
+        self.status.primary_since.take_if(|_| !self.status.ready);
         self.written_at = self.shared.record_status(self.task, &self.status, self.stopping.as_ref());
     }
 }

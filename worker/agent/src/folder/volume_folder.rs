@@ -4,6 +4,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::PathBuf;
 
 use model::object::data_stamp::{DataStamp, FoundData, StampChange};
@@ -47,6 +48,15 @@ impl VolumeFolder {
     pub fn change_stamp(&self, change: StampChange) -> io::Result<()> {
         let FoundData::Stamped(own) = stamp::find(&self.data)? else { return Ok(()) };
         stamp::update(&self.data, |_| change.of(own)).map(drop)
+    }
+
+    /// Creates empty incoming content with the owner and the mode of the data.
+    pub fn create_empty_incoming(&self) -> io::Result<()> {
+        self.remove_incoming()?;
+        let present = fs::metadata(&self.data)?;
+        fs::create_dir(self.incoming())?;
+        chown(self.incoming(), Some(present.uid()), Some(present.gid()))?;
+        fs::set_permissions(self.incoming(), present.permissions())
     }
 
     pub fn stamp_incoming(&self, stamp: DataStamp) -> io::Result<()> {

@@ -53,6 +53,7 @@ impl VolumeExchange {
             BackupOrder::Restore { job, volumes, command } => {
                 self.restore(job, &volumes, command, order).await
             }
+            BackupOrder::Empty { volumes } => self.empty(&volumes, order).await,
             BackupOrder::Folder { path, action } => self.serve_folder(path.into(), action, order).await,
         }
     }

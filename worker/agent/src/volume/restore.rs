@@ -46,6 +46,32 @@ impl VolumeExchange {
         let key = self.restore_key.decrypt(&job.sealed_key).map(SensitiveBytes::new);
         let key =
             key.map_err(|_| refused("the daemon has restarted and lost the key. Start the restore again"))?;
+        self.replace_content(volumes, order, async |folders, order| {
+            let file = receive_file(temporary_file(folders)?, job.size_bytes, order).await?;
+            let backup = Arc::new(ReceivedBackup { file, key, job });
+            let Some(command) = command else { return check(backup, folders.to_vec(), order).await };
+            check(backup.clone(), Vec::new(), order).await?;
+            await_proceed(order).await?;
+            self.import(backup, &command, volumes, folders, order).await
+        })
+        .await
+    }
+
+    pub(super) async fn empty(&self, volumes: &[RestoredVolume], order: &mut TransportStream) -> OrderResult {
+        self.replace_content(volumes, order, async |folders, _| {
+            let folders = folders.to_vec();
+            Ok(blocking(move || folders.iter().try_for_each(VolumeFolder::create_empty_incoming)).await?)
+        })
+        .await
+    }
+
+    /// Lets `prepare` fill the incoming folders, and makes them the content of the volumes when the leader proceeds.
+    async fn replace_content(
+        &self,
+        volumes: &[RestoredVolume],
+        order: &mut TransportStream,
+        prepare: impl AsyncFnOnce(&[VolumeFolder], &mut TransportStream) -> OrderResult,
+    ) -> OrderResult {
         let names: Vec<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
         let guards = self.lock_all(&names).await?;
         let mut folders = Vec::new();
@@ -63,17 +89,8 @@ impl VolumeExchange {
             }
             folders.push(folder);
         }
-        let file = receive_file(temporary_file(&folders)?, job.size_bytes, order).await?;
-        let backup = Arc::new(ReceivedBackup { file, key, job });
         let restoring = async {
-            match command {
-                Some(command) => {
-                    check(backup.clone(), Vec::new(), order).await?;
-                    await_proceed(order).await?;
-                    self.import(backup, &command, volumes, &folders, order).await?;
-                }
-                None => check(backup, folders.clone(), order).await?,
-            }
+            prepare(&folders, order).await?;
             await_proceed(order).await?;
             self.exchange_content(&names, volumes, &folders).await
         };

@@ -44,6 +44,7 @@ fn zone() -> Zone {
         state: EndpointState::Serving,
         hostname: String::new(),
         version: 0,
+        primary_since: None,
     };
     let all = [
         KnownService { service: service(1, "web", NETWORK, [10, 0, 1, 2]), endpoints: vec![endpoint] },

@@ -133,6 +133,7 @@ fn zone() -> Zone {
         state: EndpointState::Serving,
         hostname: format!("host-{number}"),
         version: 0,
+        primary_since: None,
     };
     let web = service(1, "web", EndpointMode::Vip, Some(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9))));
     let db = service(2, "db", EndpointMode::Dnsrr, None);

@@ -140,6 +140,7 @@ fn zone() -> Zone {
         state: EndpointState::Serving,
         hostname: String::new(),
         version: 0,
+        primary_since: None,
     });
     let web = service(1, "web", EndpointMode::Vip, Some("10.0.0.9"));
     let many = service(2, "many", EndpointMode::Dnsrr, None);

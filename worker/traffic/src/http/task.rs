@@ -162,7 +162,7 @@ fn count_missing_response(inner: &TrafficState, way: MeshRoute, version: u64, se
 /// client that provokes errors could end the sessions of all others.
 fn sticky_endpoint(inner: &TrafficState, way: MeshRoute, cookie: &str) -> Option<RoutedEndpoint> {
     let table = inner.table.borrow().clone();
-    let known = table.service(way.service)?;
+    let known = table.service(way.service).filter(|_| !table.needs_primary(way))?;
     let endpoint = known.endpoints.iter().find(|one| cookie_value(one.task.0) == cookie)?;
     let has_share = known.service.policy.split.is_none_or(|split| split.has_share(endpoint.version));
     (endpoint.state == EndpointState::Serving

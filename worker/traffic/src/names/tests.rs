@@ -57,6 +57,7 @@ fn endpoint(task: u128, service: u128, slot: TaskSlot, addresses: &[(NetworkId, 
         state: EndpointState::Serving,
         hostname: String::new(),
         version: 0,
+        primary_since: None,
     }
 }
 

@@ -65,10 +65,12 @@ async fn select_task_of(client: &ApiClient, service: &str, reference: &str) -> a
     Ok(task.name.clone())
 }
 
-/// Selects a running task. Prefers tasks that accept connections, then the lowest slot, then the newest task.
+/// Selects a running task. Prefers the primary task, then tasks that accept connections, then the lowest slot, then the newest task.
 fn select(tasks: &[Task]) -> Option<&Task> {
     let running = tasks.iter().filter(|task| task.status.state == TaskState::Running);
-    running.min_by_key(|task| (!task.status.ready, task.slot, Reverse(&task.created_at)))
+    running.min_by_key(|task| {
+        (task.status.role != "primary", !task.status.ready, task.slot, Reverse(&task.created_at))
+    })
 }
 
 /// Converts an error from the daemon or the Docker Engine into a message that also says what users can do next.

@@ -34,7 +34,7 @@ pub struct Args {
     #[arg(value_name = "NODE", conflicts_with_all = ["all", "cancel"])]
     pub nodes: Vec<String>,
 
-    /// Reboot all nodes: workers first, and the connected node last
+    /// Reboot all nodes: workers first, then the connected node, and nodes with a primary task last
     #[arg(long, conflicts_with = "cancel")]
     pub all: bool,
 
@@ -66,8 +66,17 @@ async fn start(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let is_manager = |node: &Value| text(node, &["Spec", "Role"]) == "manager";
     let managers = all.iter().filter(|node| is_manager(node)).count();
     if args.all {
+        let tasks: Vec<Value> = client.get("/tasks").await?;
+        let primaries = tasks.iter().filter(|task| text(task, &["Status", "Role"]) == "primary");
+        let with_primary: Vec<&str> = primaries.map(|task| text(task, &["NodeID"])).collect();
         all.sort_by_key(|node| {
-            (text(node, &["ID"]) == me, is_manager(node), text(node, &["Description", "Hostname"]).to_owned())
+            let id = text(node, &["ID"]);
+            (
+                with_primary.contains(&id),
+                id == me,
+                is_manager(node),
+                text(node, &["Description", "Hostname"]).to_owned(),
+            )
         });
     } else {
         all.clear();

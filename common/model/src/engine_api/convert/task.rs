@@ -70,6 +70,7 @@ fn status_to_api(task: &Task) -> api::TaskStatus {
         }),
         port_status: api::PortStatus { ports: ports.iter().flatten().map(port_to_api).collect() },
         ready: *ready && *state == TaskState::Running,
+        role: String::new(),
         cause: error.cause().map(|cause| cause.name().into()).unwrap_or_default(),
         output: error.output().into(),
     }

@@ -22,11 +22,17 @@ pub(crate) fn stop_tasks(pass: &mut PlanningPass, slots: &mut BTreeSet<(ServiceI
         jobs.filter(|job| job.phase == VolumeJobPhase::Stopping).map(|job| job.id).collect();
     let mut waits = false;
     for id in stopping {
-        let Some(StoredJob { job, source, copies }) = StoredJob::find(pass.tables(), id) else { continue };
-        let mut tasks: Vec<_> =
-            copies.iter().flat_map(|copy| tasks_using(pass.tables(), &copy.data, source)).cloned().collect();
+        let Some(stored) = StoredJob::find(pass.tables(), id) else { continue };
+        // The tasks on a lost node cannot be stopped.
+        let own = stored.copies.iter().filter(|_| !stored.restores_elsewhere());
+        let copies: Vec<_> = own.chain(&stored.members).collect();
+        let mut tasks: Vec<_> = copies
+            .iter()
+            .flat_map(|copy| tasks_using(pass.tables(), &copy.data, copy.node))
+            .cloned()
+            .collect();
         tasks.extend(
-            copies.iter().flat_map(|copy| main_tasks_using(pass.tables(), &copy.data, source)).cloned(),
+            copies.iter().flat_map(|copy| main_tasks_using(pass.tables(), &copy.data, copy.node)).cloned(),
         );
         tasks.sort_by_key(|task| (task.meta.created_at, task.id));
         tasks.dedup_by_key(|task| task.id);
@@ -36,7 +42,11 @@ pub(crate) fn stop_tasks(pass: &mut PlanningPass, slots: &mut BTreeSet<(ServiceI
         }
         waits |= !tasks.is_empty();
         if tasks.is_empty() {
-            pass.draft.set_volume_job(VolumeJob { phase: VolumeJobPhase::Stopped, since: pass.now, ..job });
+            pass.draft.set_volume_job(VolumeJob {
+                phase: VolumeJobPhase::Stopped,
+                since: pass.now,
+                ..stored.job
+            });
         }
     }
     waits

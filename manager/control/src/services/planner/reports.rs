@@ -157,7 +157,8 @@ fn merged(before: &TaskStatus, reported: &TaskStatus, now: Timestamp) -> Option<
     // which the task became ready.
     let moved = state != before.state || (reported.ready && !before.ready);
     let applied_at = if moved { now } else { before.applied_at };
-    let next = TaskStatus { applied_at, ..reported.clone() };
+    let primary_since = reported.primary_since.map(|_| before.primary_since.unwrap_or(now));
+    let next = TaskStatus { applied_at, primary_since, ..reported.clone() };
     (next != *before).then_some(next)
 }
 

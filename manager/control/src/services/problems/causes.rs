@@ -18,7 +18,7 @@ use store::Tables;
 use super::advice::{self, explain, next_command, other_port};
 use super::faults::{SlotFault, TaskFault, fault_of};
 use super::slots::{ServiceSlot, has_failed, may_be_meant_as_job};
-use super::{jobs, updates, words};
+use super::{jobs, primary, updates, words};
 use crate::placement::{self, FreeResources};
 use crate::problems::PortWarnings;
 use crate::services::start::eligibility::may_run_global_task;
@@ -106,6 +106,10 @@ impl<'a> CauseFinder<'a> {
         let mut causes: Vec<ServiceCause> =
             update.into_iter().chain(halted).chain(data).chain(faults).chain(port).collect();
         causes.extend(self.no_node(service, &slots));
+        causes.extend(primary::cause(self.tables, service, self.now));
+        if causes.iter().any(|cause| cause.is_lasting && cause.problem.kind == primary::NO_PRIMARY) {
+            faulty.extend(slots.iter().map(|slot| slot.slot));
+        }
         causes.extend(jobs::causes(self.tables, service, self.now));
         causes.sort_by_key(|cause| (!cause.needs_action, !cause.is_lasting));
         ServiceFindings { slots, causes, faulty }

@@ -24,6 +24,7 @@ pub fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
         let is_unusual = unusual.contains(&service.id)
             || service.waiting.is_some()
             || service.spec().never_restarts()
+            || service.spec().has_primary()
             || service.schedule.is_some()
             || jobs::unusable_labels(tables, service).is_some()
             || updates::may_have_stopped(service)

@@ -9,6 +9,7 @@ mod faults;
 mod jobs;
 pub(crate) mod lasting;
 pub(crate) mod ports;
+mod primary;
 pub mod slots;
 mod updates;
 pub(crate) mod verdict;

@@ -5,6 +5,7 @@
 //! - A task waits for the previous slot only for a limited time, because a single member cannot become ready.
 //! - A task that waits already has its node and its addresses, so the other members can resolve its name.
 //! - A ready task is only replaced while all other slots are ready.
+//! - The primary task is replaced last, so that its role only moves once.
 //! - Tasks that are not ready are replaced even if other slots are not ready, so that an update can repair the service.
 //!
 //! Not here: the wait for the previous slot (`hold`), restarts, which never wait for other slots (`restart`), and the order of services (`start_order`).
@@ -56,8 +57,9 @@ pub(crate) fn next_replacement(
         }
         MemberState::Ready | MemberState::Unknown => false,
     });
+    let primary = pass.tables().primary_task(context.service.id).map(|task| task.slot);
     let next = match not_ready.is_empty() {
-        true if !is_busy => candidates.last().copied(),
+        true if !is_busy => candidates.iter().copied().max_by_key(|slot| (Some(*slot) != primary, *slot)),
         // A slot that is already being replaced need not wait, because replacing its task again stops no further task.
         true => replacement
             .outdated
@@ -140,6 +142,7 @@ fn member_state(
         {
             MemberState::Unknown
         }
+        Some(_) if pass.tables().is_former_primary(&task) => MemberState::NotReady,
         Some(_) if task.status.ready => MemberState::Ready,
         Some(_) => MemberState::NotReady,
     }

@@ -68,6 +68,7 @@ pub(crate) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         && a.networks == b.networks
         && earlier.policy().fixed_addresses == current.policy().fixed_addresses
         && earlier.policy().health.probe() == current.policy().health.probe()
+        && earlier.policy().readiness == current.policy().readiness
         && earlier.policy().group == current.policy().group
         && earlier.policy().placement.required_rules().eq(current.policy().placement.required_rules())
         && has_same_route_port(earlier, current)

@@ -74,7 +74,7 @@ impl OrderReason {
             None if uses_node_network() => Self::NetworkOfNode,
             None if is_routed(tables, service) => Self::Route,
             None if spec.publishes_in_ingress() => Self::IngressPort,
-            None if spec.task.container.extra.ready.is_some() => Self::ReadinessCheck,
+            None if spec.task.ready_check(&spec.labels).is_some() => Self::ReadinessCheck,
             None => Self::NoClients,
         }
     }
@@ -104,7 +104,7 @@ impl fmt::Display for OrderReason {
             Self::HostPort => "the service publishes a port in host mode",
             Self::WritableFiles => "they can change project files (mount them with :ro to avoid this)",
             Self::Data => "they store data",
-            Self::OrderedSlots => "the service has the label swarm.order",
+            Self::OrderedSlots => "the service has the label swarm.order or a primary task",
             Self::Configured(_) => "the service has this setting",
             Self::FixedAddress => "the service has a fixed address",
             Self::NetworkOfNode => "they use the network of their node",

@@ -16,6 +16,7 @@ use model::random::SeededRandom;
 use store::ProposedChange;
 
 mod lost_node;
+mod members;
 
 use crate::problems::testing::{NOW, TestView, ago};
 use crate::volumes::{JobStep, StoredJob, advance, backup, restore};
@@ -97,6 +98,8 @@ fn restore_job(backup: BackupName) -> RestoreJob {
         sealed_key: Vec::new(),
         allows_privileged_files: false,
         kept: Vec::new(),
+        members: Vec::new(),
+        lost_members: Vec::new(),
         replaces_lost_data: false,
     }
 }

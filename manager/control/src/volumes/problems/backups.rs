@@ -10,7 +10,7 @@ use model::time::Timestamp;
 
 use crate::problems::ProblemView;
 use crate::services::problems::advice::command;
-use crate::volumes::backup;
+use crate::volumes::{backup, members};
 
 /// Delay after which a backup is late if it has not started, and if it is still in progress.
 const START_DELAY_MAX: Duration = Duration::from_secs(3_600);
@@ -19,7 +19,11 @@ const END_DELAY_MAX: Duration = Duration::from_secs(12 * 3_600);
 const RESTORE_FAILURE_SHOWN: Duration = Duration::from_secs(24 * 3_600);
 
 pub(crate) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
-    let copies = view.tables.volume_copies.iter().filter(|copy| !copy.is_outdated);
+    let copies = view
+        .tables
+        .volume_copies
+        .iter()
+        .filter(|copy| !copy.is_outdated && !members::is_covered(view.tables, copy));
     copies.flat_map(|copy| [missing_backup(view, copy), failed_restore(view, copy)]).flatten().collect()
 }
 

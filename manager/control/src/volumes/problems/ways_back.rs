@@ -7,7 +7,7 @@ use model::object::{LocalData, NodeId, VolumeCopy};
 use model::time::{Timestamp, duration_in_words};
 use store::Tables;
 
-use crate::volumes::backup;
+use crate::volumes::{backup, members};
 
 struct WayBack {
     /// Time of the data with which the task would start.
@@ -20,6 +20,13 @@ struct WayBack {
 pub(super) fn ways_back(tables: &Tables, data: &LocalData, node: NodeId, now: Timestamp) -> String {
     let name = data.name_in_command();
     let lost = tables.copy_on(data, node);
+    let of_members = || lost.into_iter().flat_map(|copy| members::all_copies(tables, copy));
+    if of_members().any(|copy| !tables.is_lost(copy.node)) {
+        return format!(
+            "It starts as soon as the node returns. If the machine is lost and turned off, `swarm volume release {name}` starts \
+             it on another node, where it gets the data from the other members."
+        );
+    }
     let standbys = tables.copies_of(data).filter(|copy| {
         let is_same_data = lost.is_none_or(|lost| lost.history() == copy.history());
         copy.is_standby && is_same_data && !tables.is_lost(copy.node)
@@ -29,7 +36,8 @@ pub(super) fn ways_back(tables: &Tables, data: &LocalData, node: NodeId, now: Ti
         command: format!("swarm volume recover {name} --node-is-off"),
         source: "a standby copy",
     });
-    let mut ways = Vec::from_iter(recovery.into_iter().chain(lost.and_then(|copy| restore(tables, copy))));
+    let restore = lost.into_iter().chain(of_members()).find_map(|copy| restore(tables, copy));
+    let mut ways = Vec::from_iter(recovery.into_iter().chain(restore));
     ways.sort_by_key(|way| std::cmp::Reverse(way.time));
     let describe = |WayBack { time, command, source }: &WayBack| {
         format!("`{command}` uses {source} from {} ago. ", duration_in_words(now.since(*time)).to_lowercase())
@@ -57,7 +65,9 @@ fn restore(tables: &Tables, copy: &VolumeCopy) -> Option<WayBack> {
         return None;
     }
     let mut command = format!("swarm volume restore {} --node-is-off", copy.data.name_in_command());
-    if tables.copies_of(&copy.data).any(|other| !other.is_outdated && other.node != copy.node) {
+    if members::service_of(tables, copy).is_none()
+        && tables.copies_of(&copy.data).any(|other| !other.is_outdated && other.node != copy.node)
+    {
         command += &format!(" --node {}", copy.node);
     }
     if *target != backup::policy_or_default(tables, copy).target {

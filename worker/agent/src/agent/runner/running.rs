@@ -19,8 +19,7 @@ impl TaskRunner {
     /// configs change.
     pub(super) async fn watch(&mut self) {
         let (Some(runtime), Some(seen)) = (self.runtime.clone(), self.observed.clone()) else { return };
-        let check = self.desired.spec.task.container.extra.ready.clone();
-        let check = check.filter(|_| self.status.state == TaskState::Running);
+        let check = self.ready_check().filter(|_| self.status.state == TaskState::Running);
         let intent = self.desired.intent();
         let payloads = self.desired.payloads.clone();
         let mut changed = runtime.wait_until_changed(self.task, &seen);
@@ -31,6 +30,7 @@ impl TaskRunner {
         self.restarts.record_running(self.shared.clock.monotonic());
         let mut listening = std::pin::pin!(self.wait_for_listener());
         let mut checked = self.wait_for_health();
+        let mut role = self.wait_for_other_role();
         let mut routed = self.wait_for_route_check();
         let known = self.shared.with_entry(self.task, |entry| entry.addresses.clone());
         let mut addresses = known.filter(|known| !known.addresses.is_empty());
@@ -53,6 +53,7 @@ impl TaskRunner {
                     }
                     return;
                 }
+                is_primary = &mut role => return self.set_role(is_primary),
                 changes = &mut compared => {
                     self.status.changed_files = Some(changes);
                     return self.publish();
@@ -88,9 +89,14 @@ impl TaskRunner {
         }
     }
 
+    pub(super) fn ready_check(&self) -> Option<ReadyCheck> {
+        self.desired.spec.task.ready_check(&self.desired.spec.service_labels)
+    }
+
     fn set_ready(&mut self, verdict: Result<(), ReadyCheckError>) {
         let verdict = match verdict {
             Err(_) if self.has_passed_check && self.is_check_blocked() => Ok(()),
+            Err(_) if self.status.primary_since.is_some() => Ok(()),
             verdict => verdict,
         };
         let ready = verdict.is_ok();
@@ -105,9 +111,8 @@ impl TaskRunner {
 
     /// Returns `true` if the readiness check is a command that a hung engine cannot run. Its failure then has no meaning.
     fn is_check_blocked(&self) -> bool {
-        let check = self.desired.spec.task.container.extra.ready.as_ref();
         self.is_container()
-            && check.is_some_and(|check| matches!(check.probe, ReadyProbe::Command(_)))
+            && self.ready_check().is_some_and(|check| matches!(check.probe, ReadyProbe::Command(_)))
             && *self.shared.engine_health.borrow() == EngineHealth::Hung
     }
 }

@@ -26,8 +26,11 @@ impl TaskRunner {
         }
     }
 
-    /// Returns `true` if another task of the service accepts new connections.
+    /// Returns `true` if another task of the service accepts new connections. A standby only does so after the primary has stopped.
     fn has_substitute(&self) -> bool {
+        if self.primary_probe().is_some() {
+            return false;
+        }
         let table = self.shared.table();
         let known = table.assigned.mesh().service(self.desired.assigned.service);
         let serves = |other: &RoutedEndpoint| other.task != self.task && other.is_serving();
