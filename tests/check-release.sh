@@ -23,6 +23,7 @@ check tests/fuzz/run.sh 60
 # The search has built the program with the fake runtime.
 check cargo build --release --no-default-features --package swarm
 check deploy/release/check-program.sh target/release/swarm
+check env SWARM=target/release/swarm tests/databases/run.sh
 check tests/servers/run.sh ufw
 check tests/servers/run.sh firewalld
 

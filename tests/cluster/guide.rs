@@ -45,8 +45,8 @@ const PAGES: &[&str] = &[
     "troubleshooting",
     "migrating",
 ];
-/// Pages whose commands install servers. `tests/servers/lifecycle.sh` runs the same commands with another application.
-const PAGES_FOR_SERVERS: &[&str] = &["installing", "tutorial"];
+/// Pages whose commands need servers. `tests/servers/lifecycle.sh` and `tests/databases/run.sh` run such commands.
+const PAGES_FOR_SERVERS: &[&str] = &["installing", "tutorial", "databases"];
 
 struct GuideBlock {
     need: Option<String>,

@@ -108,6 +108,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Stack { command: command::stack::Command::Config(args) } => {
             client::block_on(command::stack::run_config(args))?
         }
+        Command::Stack { command: command::stack::Command::Add(args) } => command::stack::run_add(&args)?,
         Command::Dashboard(args) => {
             let client = ApiClient::for_endpoint(context::endpoint(&selection)?);
             let context = context::selected_context(&selection, &ContextStore::of_this_user())?;

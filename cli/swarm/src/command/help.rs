@@ -60,6 +60,8 @@ pub enum Subject {
     Secrets,
     /// Keep the data of databases, and get it back after a failure
     Data,
+    /// Run a database that survives the loss of a machine
+    Databases,
     /// Back up and restore volumes
     Backups,
     /// Prepare a cluster to run without attention
@@ -96,6 +98,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::Https) => page(include_str!("../../../guide/https.md")),
         Some(Subject::Secrets) => page(include_str!("../../../guide/secrets.md")),
         Some(Subject::Data) => page(include_str!("../../../guide/data.md")),
+        Some(Subject::Databases) => page(include_str!("../../../guide/databases.md")),
         Some(Subject::Backups) => page(include_str!("../../../guide/backups.md")),
         Some(Subject::Production) => page(include_str!("../../../guide/production.md")),
         Some(Subject::Operating) => page(include_str!("../../../guide/operating.md")),

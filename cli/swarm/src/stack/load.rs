@@ -9,7 +9,8 @@ use super::problem::{Problems, Severity};
 use super::yaml_node::{SourcePosition, YamlMap, YamlNode, YamlValue};
 use super::{StackRequest, check, env_file, keys, merge, normalize, resolve, yaml};
 
-const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
+pub const FILE_NAMES: [&str; 4] =
+    ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
 const OVERRIDE_NAMES: [&str; 4] = [
     "compose.override.yaml",
     "compose.override.yml",

@@ -42,6 +42,7 @@ pub use convert::{ConvertedStack, ImageBuild, service_key, to_request};
 pub use deployed::DeployedStack;
 pub use external::ExternalObjects;
 pub use interpolate::Variables;
+pub use load::FILE_NAMES;
 pub use print::to_yaml;
 pub use project::{LocalContent, PathVolume, Project, ProjectPath};
 pub use sharing::ChosenPath;

@@ -100,7 +100,7 @@ impl FromStr for Alphabet {
 
 impl Alphabet {
     /// Generates a random value of `length` characters. All characters of the alphabet are equally likely.
-    fn generate(&self, length: u32, random: &mut dyn Random) -> SensitiveBytes {
+    pub fn generate(&self, length: u32, random: &mut dyn Random) -> SensitiveBytes {
         let length = length as usize;
         // Random bytes from this limit upwards are discarded. They would make the first characters of the alphabet more
         // likely, because 256 is usually not a multiple of the alphabet's size.

@@ -5,7 +5,7 @@
 
 pub mod config;
 mod create;
-mod data;
+pub mod data;
 mod history;
 mod inspect;
 mod ls;

@@ -5,6 +5,7 @@
 //! the files of the project to the request, and `pack` reads them. `code` decides whether an image is built or kept,
 //! `git` reads the commit, and `failure` reports a failed deployment.
 
+mod add;
 mod build;
 mod build_output;
 mod changes;
@@ -41,6 +42,7 @@ use model::object::stack::STACK_LABEL;
 use crate::client::{ApiClient, ClientError, escape};
 use crate::exit::{CommandFailure, ExitReason};
 use crate::parse::filter::FilterOption;
+pub use add::run as run_add;
 pub use config::run as run_config;
 pub use files::service_of_project;
 
@@ -50,6 +52,7 @@ pub enum Command {
     Deploy(Box<deploy::Args>),
     Diff(diff::Args),
     Import(import::Args),
+    Add(add::Args),
     #[command(visible_alias = "list")]
     Ls(ls::Args),
     Ps(ps::Args),
@@ -80,6 +83,7 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
         Command::Share(args) => share::change("share", args.objects, client).await,
         Command::Unshare(args) => share::change("unshare", args.objects, client).await,
         Command::Shares(args) => share::list(&args, client).await,
+        Command::Add(args) => add::run(&args),
         Command::Config(args) => config::run(args).await,
     }
 }
