@@ -15,7 +15,7 @@ fail() {
 }
 
 eventually() {
-  local end=$((SECONDS + 300))
+  local end=$((SECONDS + ${WAIT_SECONDS:-300}))
   until "$@" &>/dev/null; do
     ((SECONDS < end)) || fail "$*"
     sleep 0.5

@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+# Cuts the power of the primary's virtual machine three times. No confirmed row may be missing afterwards.
+#
+# Tests $SWARM (target/release/swarm). Needs python3-psycopg2, and an idle computer: see ../servers/machines.sh.
+set -Eeuo pipefail
+exec </dev/null
+here=$(cd "$(dirname "$0")" && pwd)
+MACHINES=$here/../servers/machines.sh
+SWARM=$(realpath "${SWARM:-$here/../../target/release/swarm}")
+export GROUP=${GROUP:-power} NET=10.85.0 CPUS=${CPUS:-1} WAIT_SECONDS=900
+# shellcheck source=tests/servers/laptop.sh
+source "$here/../servers/laptop.sh"
+
+roles() { on 1 "swarm service ps --filter desired-state=running --format '{{.Role}} {{.Node}}' shop_db"; }
+sql() { PGHOST=$NET.1 machines outside psql --no-align --tuples-only --command "$1"; }
+is_complete() { [ "$(sql "select sync_state from pg_stat_replication where state = 'streaming' order by 1" | xargs)" = 'async sync' ]; }
+has_rows() { [ "$(wc -l <confirmed)" -ge "$1" ]; }
+await_rows() { eventually has_rows $(($(wc -l <confirmed) + 50)); }
+
+install_machines() {
+  docker image inspect postgres-test &>/dev/null || "$here/image.sh"
+  machines up 3
+  mkdir shop
+  (cd shop && "$SWARM" stack add postgres)
+  # The machines would need minutes to build the image, and cannot download its packages.
+  sed -i 's/^FROM .*/FROM postgres-test/; /^RUN apt-get/,/[^\\]$/d' shop/db/Dockerfile
+  sed -i 's/build: \./image: member\n    ports: ["5432:5432"]/' shop/db/compose.yaml
+  echo 'create table rows (key text primary key)' >shop/db/initdb.d/rows.sql
+  docker build --quiet --tag member shop/db
+  docker save --output member.tar member
+  docker image rm member
+  strip -o swarm "$SWARM"
+  for i in 1 2 3; do machines copy $i swarm shop member.tar /root & done
+  wait
+  on_all 'docker load --quiet --input member.tar && rm member.tar && ./swarm machine install && sync'
+}
+
+start_database() {
+  # Emulated processors are slow, and would miss the heartbeats of the default preset.
+  on 1 swarm init --advertise-addr "$NET.1" --liveness wan
+  for i in 2 3; do on $i swarm join --token "$(on 1 swarm join-token --quiet manager)" "$NET.1:2377"; done
+  on 1 'cd shop && swarm stack deploy --detach'
+  PGPASSWORD=$(cat shop/db/secrets/password)
+  export PGPASSWORD PGUSER=postgres PGDATABASE=app PGCONNECT_TIMEOUT=30
+  eventually is_complete
+  touch confirmed
+  for i in 1 2 3; do PGHOST=$NET.$i NODE=vm$i machines outside setsid -f /usr/bin/python3 "$here/writer.py"; done
+}
+
+power_failure() {
+  local primary lost
+  await_rows
+  eventually prints ^primary roles
+  primary=$(roles | sed -n 's/^primary vm//p')
+  machines power-off "$primary"
+  await_rows
+  machines boot "$primary"
+  eventually is_complete
+  cut -d ' ' -f 2 confirmed | sort >keys
+  lost=$(sql 'select key from rows' | sort | comm -23 keys - | wc -l)
+  echo "vm$primary: $lost of $(wc -l <keys) rows lost"
+  [ "$lost" = 0 ]
+}
+
+run_steps install_machines start_database power_failure power_failure power_failure

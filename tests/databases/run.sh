@@ -1,0 +1,207 @@
+#!/usr/bin/env bash
+# Attacks G19 with the database of `swarm stack add postgres`. Needs root. See README.md.
+#
+#   run.sh [STEP…]    creates the cluster, runs these steps or all of them, and removes the cluster
+#
+# With KEEP=1, the cluster stays, and the next call continues with it. COUNT and SEED select the random faults.
+set -Eeuo pipefail
+exec </dev/null
+# shellcheck source=tests/databases/cluster.sh
+source "$(dirname "$0")/cluster.sh"
+# shellcheck source=tests/databases/faults.sh
+source "$here/faults.sh"
+
+# inject FAULT NODE
+inject() {
+  local began
+  select_target "$2"
+  began=$(date +%s.%N)
+  "$1" >/dev/null
+  wait_for has_new_row "$(date +%s.%N)"
+  wait_for is_complete || wait_for is_complete # a member may first have to notice that it is stuck
+  lost=$(count_lost_rows)
+  echo "$1 n$2: pause $(longest_pause "$began") s, $lost of $(wc -l <"$ROOT/confirmed") rows lost"
+}
+
+random_faults() {
+  local number node
+  RANDOM=${SEED:-1}
+  for number in $(seq "${COUNT:-100}"); do
+    if ((RANDOM % 3)); then node=$(node_with primary); else node=$((RANDOM % NODES + 1)); fi
+    printf '%s (%s s). ' "$number" "$SECONDS"
+    inject "${FAULTS[RANDOM % ${#FAULTS[@]}]}" "$node"
+    [ "$lost" = 0 ]
+  done
+}
+
+configure() { swarm exec shop_db patronictl edit-config --force "$@" >/dev/null; }
+
+# The control: the same checks must find lost rows.
+asynchronous() {
+  configure --set synchronous_mode=false
+  sleep 5
+  select_target "$(node_with primary)"
+  unplug "$TARGET"
+  wait_for has_new_row "$(date +%s.%N)"
+  plug "$TARGET"
+  wait_for configure --set synchronous_mode=true
+  wait_for is_complete
+  lost=$(count_lost_rows)
+  echo "$lost rows lost"
+  [ "$lost" -gt 0 ]
+  : >"$ROOT/rows/confirmed"
+}
+
+leader() { swarm node ls | sed -n 's/.* n\([0-9]\) .*Leader.*/\1/p' | grep .; }
+
+# Patroni only hands the role to the synchronous standby, so the leader of the managers moves instead.
+lead_from_primary() {
+  local primary
+  primary=$(node_with primary)
+  until [ "$(leader)" = "$primary" ]; do
+    select_target "$(leader)"
+    end_process "$TARGET" TERM 'swarm daemon'
+    sleep 3
+    start_daemon "$TARGET"
+    wait_for is_complete
+  done
+}
+
+failover_time() {
+  for _ in 1 2 3 4 5; do
+    lead_from_primary
+    inject crash "$(leader)"
+    [ "$lost" = 0 ]
+  done
+}
+
+failover_time_of_plain_patroni() {
+  swarm service update --quiet --env-add FAILOVER_AFTER=0 shop_db
+  failover_time
+  swarm service update --quiet --env-add FAILOVER_AFTER=3 shop_db
+}
+
+# The writers must follow the role although no manager reports it.
+without_managers() {
+  local node
+  select_target "$(node_with primary)"
+  for node in $(other_nodes); do ADMIN=$TARGET swarm node demote "n$node"; done
+  sleep 5
+  local began=$EPOCHREALTIME
+  power_off "$TARGET"
+  wait_for has_new_row "$began"
+  echo "pause $(longest_pause "$began") s"
+  power_on "$TARGET"
+  for node in $(other_nodes); do ADMIN=$TARGET wait_for swarm node promote "n$node"; done
+  wait_for is_complete
+  [ "$(count_lost_rows)" = 0 ]
+}
+
+# Outside of G19: only the disks have the rows.
+power_failure_of_all_machines() {
+  local node
+  for _ in 1 2 3; do
+    for node in $(all_nodes); do on "$node" sh -c 'kill -STOP -1'; done
+    at_once cut_power 1 2 3
+    at_once power_on 1 2 3
+    inject true 1
+    [ "$lost" = 0 ]
+  done
+}
+
+processor_load() {
+  local before
+  before=$(timeline)
+  swarm service create --quiet --name load --replicas 8 --stop-signal KILL --entrypoint sh postgres-test -c 'while :; do :; done'
+  sleep 120
+  swarm service rm load
+  [ "$(timeline)" = "$before" ]
+}
+
+update_moves_the_role_once() {
+  local before
+  before=$(timeline)
+  inject update 1
+  (($(timeline) == before + 1 && lost == 0))
+}
+
+restore() {
+  swarm volume target keygen "$ROOT/key"
+  swarm volume target create default --key-file "$ROOT/key" --node n1 --folder /srv/backups
+  sql 'create role reader; create table saved as select 1; alter table saved owner to reader'
+  swarm volume backup shop_db-data
+  sql 'drop table saved'
+  swarm volume restore shop_db-data --key-file "$ROOT/key"
+  wait_for is_complete
+  [ "$(sql 'select * from saved')" = 1 ]
+  : >"$ROOT/rows/confirmed"
+  inject crash "$(node_with primary)"
+  [ "$lost" = 0 ]
+}
+
+# Outside of G19: the remaining member continues after the user has given up the others.
+lose_two() {
+  local node
+  for node in 2 3; do swarm node demote "n$node"; done
+  select_target 3
+  at_once power_off 2 3
+  for node in 2 3; do remove_node "$node"; done
+  swarm volume release shop_db-data
+  for node in 2 3; do install_again "$node"; done
+  wait_for is_complete
+  echo "$(count_lost_rows) of $(wc -l <"$ROOT/confirmed") rows lost"
+  : >"$ROOT/rows/confirmed"
+}
+
+pgbench() {
+  local host clients
+  swarm service create --quiet --name single --network shop_default --env POSTGRES_DB=app \
+    --secret source=shop_db-password,target=env:POSTGRES_PASSWORD --mount source=single,target=/var/lib/postgresql/data postgres-test
+  for host in single db; do
+    wait_for swarm exec shop_writer pgbench --host "$host" --initialize --scale 8
+    for clients in 1 8; do
+      echo "$host, $clients clients: $(swarm exec shop_writer pgbench --host "$host" --client "$clients" --time 10 2>/dev/null | grep '^tps')"
+    done
+  done
+  swarm service rm single
+  swarm exec shop_writer pgbench --initialize --init-steps d
+}
+
+redis() { swarm exec cache_client redis-cli -h redis "$@" 2>/dev/null; }
+has_three_members() { [ "$(roles cache_redis | cut -d ' ' -f 1 | sort | xargs)" = 'primary standby standby' ]; }
+knows_all() { [ "$(redis -p 26379 sentinel master cache | grep -A 1 -E '^num-(slaves|other-sentinels)' | grep -cx 2)" = 2 ]; }
+counts() { [[ $(redis incr visits) =~ ^[0-9]+$ ]]; }
+
+redis_with_sentinel() {
+  swarm stack deploy --yes --compose-file "$here/redis.yaml" cache
+  wait_for knows_all
+  redis set key value
+  [ "$(redis wait 2 5000)" = 2 ]
+  select_target "$(node_with primary cache_redis)"
+  local began=$SECONDS
+  power_off "$TARGET"
+  wait_for counts
+  echo "Redis accepts writes after $((SECONDS - began)) s."
+  [ "$(redis get key)" = value ]
+  power_on "$TARGET"
+  wait_for has_three_members
+  swarm stack rm cache
+  wait_for is_complete
+}
+
+steps=("$@")
+[ $# -gt 0 ] || steps=(update_moves_the_role_once failover_time failover_time_of_plain_patroni without_managers processor_load
+  power_failure_of_all_machines random_faults asynchronous pgbench redis_with_sentinel restore lose_two)
+trap '((BASH_SUBSHELL)) || { echo "FAILED: $BASH_COMMAND in ${FUNCNAME[*]}"; swarm service ps --no-trunc shop_db; swarm doctor; }' ERR
+[ -n "${KEEP:-}" ] || trap remove_machines EXIT
+[ -d "$ROOT" ] || create_machines
+cd "$ROOT/shop"
+if [ ! -e compose.yaml ]; then
+  write_project
+  deploy
+fi
+for name in "${steps[@]}"; do
+  printf '\n=== %s (after %d s)\n' "${name//_/ }" "$SECONDS"
+  "$name"
+done
+printf '\n=== passed in %d s\n' "$SECONDS"
