@@ -25,7 +25,8 @@ pub fn declared_as_shared(spec: &ServiceSpec) -> BTreeSet<LocalData> {
 /// Returns the data of which a slot needs a copy that no other slot of its service uses. Programs such as PostgreSQL do
 /// not notice a second container on their files.
 pub fn exclusive_data(service: &Service, spec: &ServiceSpec, slot: u64) -> BTreeSet<LocalData> {
-    if service.replicas_may_share_data || !matches!(spec.mode, ServiceMode::Replicated { .. }) {
+    let may_share = service.replicas_may_share_data && !spec.has_primary();
+    if may_share || !matches!(spec.mode, ServiceMode::Replicated { .. }) {
         return BTreeSet::new();
     }
     let shared = declared_as_shared(spec);

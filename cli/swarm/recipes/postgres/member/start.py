@@ -3,6 +3,7 @@
 A member without the state of etcd joins the others. It only founds a new group if all others report that they are empty, so a
 member that is merely unreachable never leads to a second database.
 """
+import contextlib
 import os
 import pwd
 import signal
@@ -23,6 +24,8 @@ CONFIG = peers.MEMORY / "patroni.yml"
 START_SECONDS = 10
 # A member that has just founded a group is also surrounded by empty members, but soon leads this group.
 ELECTION_SECONDS = 20
+# The time in which PostgreSQL can stop in order after etcd has failed.
+STOP_SECONDS = 10
 
 
 def main():
@@ -109,10 +112,11 @@ def run(etcd, key):
             election.forget(etcd)
         sys.exit("etcd or Patroni has ended")
     finally:
-        # Patroni needs etcd to hand over the role of the primary.
+        # Patroni needs etcd to hand over the role of the primary, and would wait for it forever.
         for child in filter(None, (patroni, etcd)):
             child.terminate()
-            child.wait()
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                child.wait(None if etcd.poll() is None else STOP_SECONDS)
 
 
 def start_patroni(key):
