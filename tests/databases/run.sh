@@ -125,6 +125,49 @@ update_moves_the_role_once() {
   (($(timeline) == before + 1 && lost == 0))
 }
 
+logs_contain() { swarm service logs --tail 5 shop_db 2>&1 | grep -c "$1"; }
+
+changed_secrets() {
+  cp db/secrets/member-key "$ROOT/member-key"
+  echo other >db/secrets/member-key
+  swarm stack deploy --yes --detach
+  wait_for logs_contain 'member-key has changed'
+  cp "$ROOT/member-key" db/secrets
+  echo "new 'password" >db/secrets/password
+  deploy
+  inject true 1
+}
+
+# A fourth member must not count in later elections.
+fourth_member() {
+  install_machine 4
+  on 4 swarm join --token "$(swarm join-token -q worker)" "10.77.0.$ADMIN:2377"
+  swarm service scale --detach shop_db=4
+  wait_for logs_contain 'is none of them'
+  swarm service scale shop_db=3
+  power_off 4
+  umount --lazy "$ROOT/4/disk"
+  wait_for is_down 4
+  swarm node rm --force n4
+  inject crash "$(node_with primary)"
+}
+
+advises_removal() { { swarm doctor || true; } | grep -c "swarm volume rm shop_db-data --node n$TARGET"; }
+
+# Needs the step `restore`.
+restore_without_a_member() {
+  select_target 3
+  power_off 3
+  wait_for is_down 3
+  swarm volume restore shop_db-data --key-file "$ROOT/key" --node-is-off
+  : >"$ROOT/rows/confirmed"
+  power_on 3
+  wait_for advises_removal
+  swarm volume recover shop_db-data --node n3 && return 1
+  swarm volume rm shop_db-data --node n3
+  inject true 1
+}
+
 restore() {
   swarm volume target keygen "$ROOT/key"
   swarm volume target create default --key-file "$ROOT/key" --node n1 --folder /srv/backups
@@ -191,7 +234,8 @@ redis_with_sentinel() {
 
 steps=("$@")
 [ $# -gt 0 ] || steps=(update_moves_the_role_once failover_time failover_time_of_plain_patroni without_managers processor_load
-  power_failure_of_all_machines random_faults asynchronous pgbench redis_with_sentinel restore lose_two)
+  power_failure_of_all_machines random_faults asynchronous pgbench redis_with_sentinel changed_secrets fourth_member restore
+  restore_without_a_member lose_two)
 trap '((BASH_SUBSHELL)) || { echo "FAILED: $BASH_COMMAND in ${FUNCNAME[*]}"; swarm service ps --no-trunc shop_db; swarm doctor; }' ERR
 [ -n "${KEEP:-}" ] || trap remove_machines EXIT
 [ -d "$ROOT" ] || create_machines

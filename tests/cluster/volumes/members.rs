@@ -67,6 +67,15 @@ async fn connections_commands_and_backups_follow_the_primary_task() {
     assert_eq!(test.swarm("volume ls", true).await.matches("data-replaced-").count(), 2);
     test.wait_for_roles("primary\nstandby\n").await;
 
+    // Each released copy returns to its own member.
+    test.swarm("service scale db=0", true).await;
+    test.swarm("volume release data", true).await;
+    for worker in [1, 2] {
+        test.swarm(&format!("volume recover data --node {}", test.cluster.id(worker)), true).await;
+    }
+    test.swarm("service scale db=2", true).await;
+    test.wait_for_roles("primary\nstandby\n").await;
+
     // No manager reports this change.
     test.cluster.nodes[0].kill();
     test.assign_role(2);

@@ -2,17 +2,16 @@
 services:
   __NAME__:
     build: .
-    hostname: __NAME__-{{.Task.Slot}}
+    hostname: __NAME__-{{.Task.Slot}} # must not change
     init: true
     environment:
       # As in the official image, these variables and the scripts in initdb.d only apply to a new database.
       POSTGRES_USER: postgres
       POSTGRES_DB: app
+      # Unlike in the official image, a changed password also applies to an existing database.
       POSTGRES_PASSWORD_FILE: /run/secrets/__NAME__-password
       # Seconds of silence after which the primary is replaced. With 0, Patroni needs 20 to 30 seconds.
       FAILOVER_AFTER: 3
-      # Must be equal to `replicas`.
-      MEMBERS: 3
     secrets:
       - __NAME__-password
       - {source: __NAME__-member-key, target: member-key}
@@ -21,7 +20,7 @@ services:
     shm_size: 256m
     stop_grace_period: 60s
     deploy:
-      replicas: 3
+      replicas: 3 # no other number works
       placement: {max_replicas_per_node: 1}
       # A member can seem ready for a moment before it notices that it must rewind.
       update_config: {monitor: 5s, delay: 1s}

@@ -3,7 +3,8 @@ scope: postgres
 log: {level: WARNING}
 
 postgresql:
-  # The next deployment applies these parameters, one member at a time.
+  # The next deployment applies these parameters, one member at a time. Patroni ignores those with invalid values, and
+  # max_connections, which is below.
   parameters:
     shared_buffers: 128MB
     # Limits the log that the primary keeps for a missing member. After that, the member copies the whole database.

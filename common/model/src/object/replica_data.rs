@@ -36,14 +36,19 @@ pub fn exclusive_data(service: &Service, spec: &ServiceSpec, slot: u64) -> BTree
     names_in_slot(data, spec, service.id, slot)
 }
 
-/// Returns a warning if the service has more replicas than before, and they do not get the data of the first one.
-pub fn scale_up_warning(before: Option<&Service>, after: &Service) -> Option<String> {
+/// Returns a warning if new replicas do not get the data of the first one, or if a service with a primary task loses members.
+pub fn replicas_warning(before: Option<&Service>, after: &Service) -> Option<String> {
     let replicas = |service: &Service| match service.spec().mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::Global | ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => 1,
     };
-    // The members of a service with a primary task copy the data themselves.
-    if after.spec().has_primary() || replicas(after) <= before.map_or(1, replicas).max(1) {
+    if after.spec().has_primary() {
+        // Its members copy the data themselves.
+        return (1..before.map_or(0, replicas)).contains(&replicas(after)).then(|| {
+            "the remaining members can lack the majority to elect a primary task. If they do, add the others again".into()
+        });
+    }
+    if replicas(after) <= before.map_or(1, replicas).max(1) {
         return None;
     }
     let [first, second] = [1, 2].map(|slot| exclusive_data(after, after.spec(), slot));
@@ -100,7 +105,7 @@ mod tests {
         ];
         for (before, after, source, read_only, writers, warns) in cases {
             let [before, after] = [before, after].map(|count| service(count, source, read_only, writers));
-            assert_eq!(scale_up_warning(Some(&before), &after).is_some(), warns, "{:?}", after.spec());
+            assert_eq!(replicas_warning(Some(&before), &after).is_some(), warns, "{:?}", after.spec());
         }
     }
 }

@@ -131,9 +131,10 @@ impl Selection<'_> {
     fn make_current(self, tables: &Tables, now: Timestamp) -> Result<Vec<ProposedChange>, ApiError> {
         let Selection { mut chosen, found, findings, is_node_off } = self;
         let others = replaced_copies(tables, &chosen, findings);
+        volumes::members::check_selection(tables, &chosen, &others)
+            .map_err(|refusal| ApiError::conflict(refusal.to_string()))?;
         check_unused(tables, &chosen.data, |node| others.iter().any(|copy| copy.node == node))?;
         others.iter().chain([&chosen]).try_for_each(|copy| check_idle(tables, copy))?;
-        check_no_older_member(tables, &chosen)?;
         if !is_node_off {
             others.iter().try_for_each(|copy| check_fenced(tables, copy))?;
         }
@@ -169,21 +170,6 @@ fn check_idle(tables: &Tables, copy: &VolumeCopy) -> Result<(), ApiError> {
     )))
 }
 
-/// A member that returns with an older state can become the primary, and lose confirmed writes.
-fn check_no_older_member(tables: &Tables, chosen: &VolumeCopy) -> Result<(), ApiError> {
-    let service = volumes::members::service_of(tables, chosen).filter(|_| chosen.is_outdated);
-    let Some(service) = service.filter(|service| tables.primary_task(service.id).is_some()) else {
-        return Ok(());
-    };
-    Err(ApiError::conflict(format!(
-        "the primary task of {} has newer data. Delete this copy with `swarm volume rm {} --node {}`, so that a new member can \
-         start there",
-        service.name(),
-        chosen.data.name_in_command(),
-        chosen.node
-    )))
-}
-
 /// Returns the copies that `chosen` replaces. Other replicas keep their own data.
 fn replaced_copies(tables: &Tables, chosen: &VolumeCopy, findings: &NodeFindings) -> Vec<VolumeCopy> {
     let mut others = copies(tables, &chosen.data);
@@ -193,6 +179,7 @@ fn replaced_copies(tables: &Tables, chosen: &VolumeCopy, findings: &NodeFindings
     };
     let is_lost = |copy: &VolumeCopy| !copy.is_outdated && findings.is_lost(tables, copy);
     if !chosen.is_outdated && !chosen.users.is_empty()
+        || volumes::members::service_of(tables, chosen).is_some()
         || others.iter().any(|copy| !copy.is_outdated && shares_slot(copy))
     {
         others.retain(shares_slot);

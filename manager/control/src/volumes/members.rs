@@ -3,10 +3,10 @@
 //! The copies therefore share one series of backups, which the primary writes. A restore fills one copy and empties the others,
 //! because a member with the previous data could otherwise become the primary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use model::object::backup_name::BackupName;
 use model::object::replica_data::exclusive_data;
 use model::object::volume_job::{RestoreJob, VolumeJobKind};
@@ -50,6 +50,32 @@ pub fn is_covered(tables: &Tables, copy: &VolumeCopy) -> bool {
 /// Returns the history in the names of the backups of any copy.
 pub fn backup_history(tables: &Tables, copy: &VolumeCopy) -> u64 {
     all_copies(tables, copy).find_map(|other| other.backups.shared_history).unwrap_or(copy.history())
+}
+
+/// Returns the reason if a user may not make `chosen` a current copy instead of `replaced`.
+///
+/// Each copy belongs to one member. An outdated one only returns while the service stands still, and if nothing has replaced it.
+/// Otherwise, its member could become the primary without some confirmed writes.
+pub fn check_selection(tables: &Tables, chosen: &VolumeCopy, replaced: &[VolumeCopy]) -> anyhow::Result<()> {
+    let all = || replaced.iter().chain([chosen]);
+    let Some(service) = all().find_map(|copy| service_of(tables, copy)) else { return Ok(()) };
+    let (name, data) = (service.name(), chosen.data.name_in_command());
+    let slots: BTreeSet<_> = all().filter_map(|copy| copy.users.get(name)).flatten().collect();
+    let is_replaced = slots.is_empty() || replaced.iter().any(|copy| !copy.is_outdated);
+    ensure!(
+        !chosen.is_outdated || !is_replaced && tables.primary_task(service.id).is_none(),
+        "the other members of {name} have newer data. Delete this copy with `swarm volume rm {data} --node {}`, so that a new \
+         member can start there",
+        chosen.node
+    );
+    ensure!(
+        slots.len() <= 1,
+        "each member of {name} needs its own copy of the {}. If this machine has joined again, use `swarm volume recover --all \
+         --node {}`",
+        chosen.data,
+        chosen.node
+    );
+    Ok(())
 }
 
 /// Adds the copies of the other members to a new restore.
@@ -108,6 +134,10 @@ pub(super) fn with_result(tables: &Tables, stored: &StoredJob, is_complete: bool
             );
             other.backups = copy.backups.clone();
             other.is_outdated = is_complete && stored.lost_members(tables).any(|lost| lost.id == other.id);
+            if other.is_outdated {
+                // Without a slot, it cannot return to the restored service.
+                other.users.values_mut().for_each(BTreeSet::clear);
+            }
             changed.push(Arc::new(other));
         }
     }

@@ -3,7 +3,6 @@ import datetime
 import hashlib
 import http.client
 import http.server
-import os
 import socket
 import ssl
 import threading
@@ -14,22 +13,21 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 NAME = socket.gethostname()
-SERVICE, _, _slot = NAME.rpartition("-")
-SLOT = int(_slot) if _slot.isdigit() else 0
-OTHERS = [f"{SERVICE}-{slot}" for slot in range(1, int(os.environ["MEMBERS"]) + 1) if slot != SLOT]
+SERVICE = NAME.rpartition("-")[0]
+MEMBERS = [f"{SERVICE}-{slot}" for slot in (1, 2, 3)]
+OTHERS = [member for member in MEMBERS if member != NAME]
 
 MEMORY = Path("/dev/shm/member")
 CERTIFICATE = MEMORY / "certificate.pem"
 PRIVATE_KEY = MEMORY / "key.pem"
 PORT = 8009
-MEMBERS_MAX = 9
 
 
 def write_certificate(key):
     """All members derive the same certificate from the key, and trust no other."""
     private = Ed25519PrivateKey.from_private_bytes(hashlib.sha256(b"certificate " + key.encode()).digest())
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, SERVICE)])
-    names = [x509.DNSName(f"{SERVICE}-{slot}") for slot in range(1, MEMBERS_MAX + 1)]
+    names = [x509.DNSName(member) for member in MEMBERS]
     builder = x509.CertificateBuilder(
         subject, subject, private.public_key(), 1, datetime.datetime(2020, 1, 1), datetime.datetime(9999, 1, 1)
     )

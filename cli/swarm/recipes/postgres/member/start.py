@@ -4,6 +4,7 @@ A member without the state of etcd joins the others. It only founds a new group 
 member that is merely unreachable never leads to a second database.
 """
 import contextlib
+import hashlib
 import os
 import pwd
 import signal
@@ -20,6 +21,7 @@ import peers
 import watch
 
 CONFIG = peers.MEMORY / "patroni.yml"
+IDENTITY = database.VOLUME / "identity"
 # If etcd ends within this number of seconds after its start, its files count as damaged.
 START_SECONDS = 10
 # A member that has just founded a group is also surrounded by empty members, but soon leads this group.
@@ -37,10 +39,13 @@ def main():
     become_postgres()
     if not has_network():
         database.serve_for_restore()
+    check_identity(key)
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: sys.exit(0))
     peers.serve(key, state, election.admit)
     group = None if election.has_files() else found_or_join(key)
+    if not (IDENTITY.exists() and IDENTITY.read_text()):
+        IDENTITY.write_text(identity(key))
     run(election.start(group), key)
 
 
@@ -61,10 +66,29 @@ def has_network():
     return len(open("/proc/net/route").readlines()) > 1
 
 
+def identity(key):
+    return f"{peers.NAME} {hashlib.sha256(b'identity ' + key.encode()).hexdigest()}"
+
+
+def check_identity(key):
+    """Ends a member that could never work with the others, and says why."""
+    if peers.NAME not in peers.MEMBERS:
+        sys.exit(f"The database has three members, and {peers.NAME} is none of them. Set the number of replicas to 3.")
+    known = IDENTITY.read_text().split() if IDENTITY.exists() else []
+    if known and known[0] != peers.NAME:
+        sys.exit(f"This volume belongs to the member {known[0]}. The name of the service and its hostname must not change.")
+    if known and known != identity(key).split():
+        sys.exit("The file secrets/member-key has changed. Deploy the original one, or run `swarm stack rollback`.")
+
+
 def state():
     if election.has_files():
         return "working" if election.has_leader() else "waiting"
     return "waiting" if database.exists() else "empty"
+
+
+def describe(states):
+    return ", ".join(f"{name} is {found}" for name, found in states.items())
 
 
 def found_or_join(key):
@@ -76,7 +100,7 @@ def found_or_join(key):
             # The restore has emptied the other members, or has given up their machines.
             may_found = set(others.values()) <= {"empty", "unreachable"}
         else:
-            may_found = set(others.values()) <= {"empty"} and (database.exists() or peers.SLOT == 1)
+            may_found = set(others.values()) <= {"empty"} and (database.exists() or peers.NAME == peers.MEMBERS[0])
             for other in (name for name in others if others[name] == "working"):
                 if members := peers.ask(other, "POST", peers.NAME):
                     print(f"joining the group of {other}")
@@ -86,7 +110,7 @@ def found_or_join(key):
             database.prepare(key)
             return election.founding()
         if others != reported:
-            print("waiting for the other members:", ", ".join(f"{name} is {found}" for name, found in others.items()))
+            print("waiting for the other members:", describe(others))
             reported = others
         time.sleep(1)
 
@@ -102,9 +126,12 @@ def run(etcd, key):
                 if patroni is None and election.is_voter():
                     database.end_restore()
                     patroni = start_patroni(key)
-            elif time.monotonic() - led > ELECTION_SECONDS and set(peers.states().values()) == {"empty"}:
-                print("all other members were replaced: continuing with the data of this one")
-                election.forget(etcd)
+            elif time.monotonic() - led > ELECTION_SECONDS:
+                others, led = peers.states(), time.monotonic()
+                print("no majority for an election:", describe(others))
+                if set(others.values()) == {"empty"}:
+                    print("all other members were replaced: continuing with the data of this one")
+                    election.forget(etcd)
             time.sleep(1)
         has_failed_at_once = etcd.poll() is not None and time.monotonic() - started < START_SECONDS
         if has_failed_at_once and "working" in peers.states().values():
@@ -135,7 +162,7 @@ def start_patroni(key):
         authentication={"superuser": dict(login), "replication": dict(login)},
     )
     CONFIG.write_text(yaml.safe_dump(config))
-    for rule in (watch.release_key_of_silent_primary, watch.copy_again_if_stuck):
+    for rule in (watch.release_key_of_silent_primary, watch.copy_again_if_stuck, watch.apply_password):
         threading.Thread(target=rule, args=(key,), daemon=True).start()
     return subprocess.Popen(["patroni", CONFIG])
 

@@ -1,8 +1,12 @@
-"""Two rules in addition to those of Patroni. Neither decides which member becomes the primary."""
+"""Rules in addition to those of Patroni. None decides which member becomes the primary."""
 import base64
+import contextlib
+import hmac
 import json
 import os
 import time
+
+import psycopg2
 
 import database
 import election
@@ -90,3 +94,26 @@ def copy_again_if_stuck(key):
                 election.request(PATRONI, "POST", "/reinitialize", {"force": True}, login, timeout=30)
         except election.FAILURES:
             last = None
+
+
+def apply_password(key):
+    """Sets the password of POSTGRES_USER when the secret has changed, and only then, so that ALTER ROLE also works."""
+    file = os.environ.get("POSTGRES_PASSWORD_FILE")
+    password = open(file).read().rstrip("\n") if file else os.environ.get("POSTGRES_PASSWORD")
+    while password:
+        time.sleep(1)
+        with contextlib.suppress(*election.FAILURES, psycopg2.Error):
+            if election.request(PATRONI, "GET", "/primary")[0] == 200:
+                return set_password(key, os.environ.get("POSTGRES_USER") or "postgres", password)
+
+
+def set_password(key, user, password):
+    fingerprint = hmac.digest(key.encode(), f"{user} {password}".encode(), "sha256").hex()
+    connection = psycopg2.connect(host="127.0.0.1", dbname="postgres", user=database.MEMBER_ROLE, password=key)
+    with contextlib.closing(connection), connection, connection.cursor() as cursor:
+        cursor.execute("select shobj_description(current_user::regrole, 'pg_authid'), to_regrole(quote_ident(%s))::text", (user,))
+        applied, role = cursor.fetchone()
+        if role and applied != fingerprint:
+            encrypted = psycopg2.extensions.encrypt_password(password, user, connection)
+            cursor.execute(f"alter role {role} password %s", (encrypted,))
+            cursor.execute(f"comment on role {database.MEMBER_ROLE} is %s", (fingerprint,))

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use control::services::start::schedule;
 use control::services::{OrderReason, has_same_program, has_same_tasks, is_up_to_date, keep_rotated_secrets};
 use model::limits::SERVICE_BYTES_MAX;
-use model::object::replica_data::{scale_up_warning, unmount_warning};
+use model::object::replica_data::{replicas_warning, unmount_warning};
 use model::object::scaling::{replicas, set_scaled_replicas};
 use model::object::service::{UpdateState, UpdateStatus};
 use model::object::stack::STACK_LABEL;
@@ -54,10 +54,10 @@ pub use name::random_name;
 pub(crate) use references::{NODE_NETWORKS, resolve as resolve_references};
 pub use spec::{check, warnings};
 
-/// Returns a warning if a change adds replicas that do not get the data of the existing ones.
+/// Returns a warning about the data of a service whose number of replicas changes.
 pub fn scaling_warning(tables: &Tables, change: &ProposedChange) -> Option<String> {
     let ProposedChange::Service(write) = change else { return None };
-    scale_up_warning(tables.services.get(write.id()).map(|service| &**service), write.value()?)
+    replicas_warning(tables.services.get(write.id()).map(|service| &**service), write.value()?)
 }
 
 /// Returns the warnings about data for an update of a single service.

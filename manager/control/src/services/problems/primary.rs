@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn roles_of_the_members_determine_the_cause() {
         #[rustfmt::skip]
-        let cases: [(&str, &[(u128, u64)], _); 8] = [ // members (see `TestView::members`), lost nodes with seconds, cause
+        let cases: [(&str, &[(u128, u64)], _); 8] = [ // members (see `TestView::add_members`), lost nodes with seconds, cause
             ("Pss", &[],        None),
             ("sss", &[],        Some(("no-primary", true, true))),
             ("ss-", &[],        Some(("no-primary", true, false))),

@@ -14,6 +14,7 @@ use super::backups::problem;
 use crate::nodes::problems::node_reference;
 use crate::problems::ProblemView;
 use crate::services::problems::advice::command;
+use crate::volumes::members;
 
 /// How long a node may take to report a new volume. After that, an unreported volume counts as lost.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(30);
@@ -123,6 +124,33 @@ pub(crate) fn unconfirmed_copies(view: &ProblemView<'_>) -> Vec<Problem> {
     };
     let copies = tables.volume_copies.iter().filter(|copy| !copy.is_outdated && copy.expected.is_unconfirmed);
     copies.filter_map(|copy| unconfirmed(copy)).collect()
+}
+
+/// Returns the outdated copies that keep a waiting member of a service with a primary task away from their nodes.
+pub(crate) fn outdated_members(view: &ProblemView<'_>) -> Vec<Problem> {
+    let tables = view.tables;
+    let obstacle = |copy: &VolumeCopy| {
+        let node = tables.nodes.get(copy.node).filter(|node| node.status.state == NodeState::Ready)?;
+        let service = members::service_of(tables, copy)?;
+        tables.primary_task(service.id)?;
+        let waiting =
+            tables.tasks_of_service(service.id).find(|task| task.should_run() && task.node.is_none())?;
+        let summary =
+            format!("its outdated copy on {} keeps a new member of {} away", copy.hostname, service.name());
+        let removal = format!(
+            "swarm volume rm {} --node {}",
+            copy.data.name_in_command(),
+            node_reference(tables, node)
+        );
+        Some(Problem {
+            severity: ProblemSeverity::Warning,
+            effect: "After its removal, the member starts there, and copies the data of the primary task."
+                .into(),
+            command: command("Fix", removal),
+            ..problem(copy, "member-outdated", summary, waiting.meta.created_at)
+        })
+    };
+    tables.volume_copies.iter().filter(|copy| copy.is_outdated).filter_map(|copy| obstacle(copy)).collect()
 }
 
 /// Returns a problem for each node whose machine has data that the cluster still expects on its earlier node.

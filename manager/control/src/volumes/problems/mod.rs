@@ -20,6 +20,7 @@ pub(super) fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         copies::lost_copies,
         copies::unknown_copies,
         copies::unconfirmed_copies,
+        copies::outdated_members,
         copies::rejoined_nodes,
         backups::problems,
         labels::problems,

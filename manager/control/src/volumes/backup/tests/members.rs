@@ -95,3 +95,28 @@ fn member_that_returns_fails_the_restore() {
     assert!(matches!(step(&mut view, id, JobStep::Begin), VolumeJobPhase::Failed { .. }));
     assert!(!copy(&view, 3).is_outdated);
 }
+
+#[test]
+fn outdated_copy_only_returns_to_its_own_slot_while_the_service_stands_still() {
+    #[rustfmt::skip]
+    let cases: [(_, _, &[u64], &[u128], _); 6] = [ // roles, outdated, slots, replaced copies, refusal
+        ("---", true,  &[3], &[],     ""),
+        ("Ps-", true,  &[3], &[],     "have newer data"),
+        ("---", true,  &[],  &[],     "have newer data"),
+        ("---", true,  &[2], &[2],    "have newer data"),
+        ("---", false, &[],  &[2],    ""),
+        ("---", false, &[],  &[1, 2], "needs its own copy"),
+    ];
+    for (roles, is_outdated, slots, replaced, expected) in cases {
+        let view = database(roles);
+        let users = [("db".into(), slots.iter().copied().collect())].into();
+        let chosen = VolumeCopy { is_outdated, users, ..VolumeCopy::clone(&copy(&view, 3)) };
+        let replaced = Vec::from_iter(replaced.iter().map(|id| VolumeCopy::clone(&copy(&view, *id))));
+        let refusal = crate::volumes::members::check_selection(&view.tables, &chosen, &replaced).err();
+        let refusal = refusal.map(|refusal| refusal.to_string()).unwrap_or_default();
+        assert!(
+            refusal.contains(expected) && refusal.is_empty() == expected.is_empty(),
+            "{roles} {slots:?}: {refusal}"
+        );
+    }
+}
