@@ -109,6 +109,13 @@ power_failure_of_all_machines() {
   done
 }
 
+full_disk_of_primary() {
+  for _ in 1 2 3 4 5; do
+    inject full_disk "$(node_with primary)"
+    [ "$lost" = 0 ]
+  done
+}
+
 processor_load() {
   local before
   before=$(timeline)
@@ -234,7 +241,8 @@ redis_with_sentinel() {
 
 steps=("$@")
 [ $# -gt 0 ] || steps=(update_moves_the_role_once failover_time failover_time_of_plain_patroni without_managers processor_load
-  power_failure_of_all_machines random_faults asynchronous pgbench redis_with_sentinel changed_secrets fourth_member restore
+  power_failure_of_all_machines full_disk_of_primary random_faults asynchronous pgbench
+  redis_with_sentinel changed_secrets fourth_member restore
   restore_without_a_member lose_two)
 trap '((BASH_SUBSHELL)) || { echo "FAILED: $BASH_COMMAND in ${FUNCNAME[*]}"; swarm service ps --no-trunc shop_db; swarm doctor; }' ERR
 [ -n "${KEEP:-}" ] || trap remove_machines EXIT

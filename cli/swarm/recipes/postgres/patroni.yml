@@ -9,6 +9,9 @@ postgresql:
     shared_buffers: 128MB
     # Limits the log that the primary keeps for a missing member. After that, the member copies the whole database.
     max_slot_wal_keep_size: 4GB
+    # A crashed primary hands over its role. After a restart in place, it would have no synchronous standby for a moment, and so no
+    # successor if it crashes again, as it does on a full disk.
+    restart_after_crash: false
     wal_sender_timeout: 4s
     wal_receiver_timeout: 4s
     wal_retrieve_retry_interval: 1s
@@ -22,7 +25,7 @@ bootstrap:
     ttl: 20
     loop_wait: 1
     retry_timeout: 6
-    primary_start_timeout: 10
+    primary_start_timeout: 0
     # A commit waits for one named standby, and only this standby can become the primary. Other values can lose confirmed rows.
     synchronous_mode: true
     synchronous_mode_strict: true
