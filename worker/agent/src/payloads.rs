@@ -170,7 +170,8 @@ pub fn split_variables(all: Vec<TaskFile>) -> Result<(Vec<TaskFile>, SecretVaria
                 file.name
             )));
         };
-        variables.insert(name.into(), Sensitive::new(text.into()));
+        // Editors end a file with a line break, and programs that read a password from a file remove it, too.
+        variables.insert(name.into(), Sensitive::new(text.trim_end_matches('\n').into()));
     }
     Ok((files, variables))
 }
@@ -313,8 +314,8 @@ pub mod tests {
             files(&held(vec![payload(1, 1, value)]).for_task(TaskId(1), &spec), &spec)
                 .and_then(split_variables)
         };
-        let (files, variables) = split("a=b\n").unwrap();
-        assert_eq!((files.len(), variables["KEY"].reveal()), (0, "a=b\n"));
+        let (files, variables) = split("a=b\nc \n").unwrap();
+        assert_eq!((files.len(), variables["KEY"].reveal()), (0, "a=b\nc "));
         for value in ["hunter2\0", &"hunter2".repeat(20_000)] {
             assert!(
                 matches!(split(value), Err(PayloadProblem::Refused(reason)) if !reason.contains("hunter2"))
