@@ -152,6 +152,7 @@ fourth_member() {
   swarm service scale --detach shop_db=4
   wait_for logs_contain 'is none of them'
   swarm service scale shop_db=3
+  wait_for swarm volume rm shop_db-data --node n4
   power_off 4
   umount --lazy "$ROOT/4/disk"
   wait_for is_down 4

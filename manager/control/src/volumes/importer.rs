@@ -63,7 +63,7 @@ impl<'a> DumpImport<'a> {
         let id = service_id(job);
         let original: String = self.service.name().chars().take(NAME_CHARS_MAX).collect();
         let name = format!("{original}-restore-{:08x}", id.0 as u32);
-        let task = isolated_task(&self.service.spec().task, &name, job);
+        let task = isolated_task(self.service.spec(), &name, job);
         // The anonymous volumes of a job are removed with its container.
         let mode = ServiceMode::ReplicatedJob { concurrent_max: 1, completions: 1 };
         let mut importer = Service::new(id, ServiceSpec { name, task, mode, ..ServiceSpec::default() }, now);
@@ -153,13 +153,13 @@ fn path_of<'a>(tables: &Tables, service: &'a Service, copy: &VolumeCopy) -> anyh
     }
 }
 
-fn isolated_task(original: &TaskSpec, name: &str, job: &VolumeJob) -> TaskSpec {
+fn isolated_task(original: &ServiceSpec, name: &str, job: &VolumeJob) -> TaskSpec {
     let mut task = TaskSpec {
         restart: Some(RestartPolicy { condition: Some(RestartCondition::None), ..Default::default() }),
         placement: Placement { constraints: vec![format!("node.id=={}", job.target)], ..Default::default() },
         networks: vec![NetworkAttachment { target: "none".into(), ..Default::default() }],
         log_driver: None,
-        ..original.clone()
+        ..original.task.clone()
     };
     // The original task can still hold its reservations on the same node.
     task.resources.reservations = Default::default();
@@ -168,7 +168,9 @@ fn isolated_task(original: &TaskSpec, name: &str, job: &VolumeJob) -> TaskSpec {
     container.stop_grace_period = container.stop_grace_period.max(Some(STOP_GRACE_MIN));
     container.dns = None;
     container.extra.pre_stop.clear();
-    container.extra.ready.take_if(|check| !matches!(check.probe, ReadyProbe::Command(_)));
+    // Only a command works without a network. A member would wait for the other members.
+    let ready = original.task.ready_check(&original.labels).filter(|_| !original.has_primary());
+    container.extra.ready = ready.filter(|check| matches!(check.probe, ReadyProbe::Command(_)));
     task
 }
 

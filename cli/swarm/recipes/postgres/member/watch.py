@@ -114,6 +114,7 @@ def set_password(key, user, password):
         cursor.execute("select shobj_description(current_user::regrole, 'pg_authid'), to_regrole(quote_ident(%s))::text", (user,))
         applied, role = cursor.fetchone()
         if role and applied != fingerprint:
+            cursor.execute("set log_min_error_statement = panic; set log_statement = none")
             encrypted = psycopg2.extensions.encrypt_password(password, user, connection)
             cursor.execute(f"alter role {role} password %s", (encrypted,))
             cursor.execute(f"comment on role {database.MEMBER_ROLE} is %s", (fingerprint,))
