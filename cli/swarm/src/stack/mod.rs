@@ -46,10 +46,12 @@ pub use load::FILE_NAMES;
 pub use print::to_yaml;
 pub use project::{LocalContent, PathVolume, Project, ProjectPath};
 pub use sharing::ChosenPath;
+pub use yaml::parse as parse_yaml;
+pub use yaml_node::YamlMap;
 
 use load::Loader;
 use problem::Problems;
-use yaml_node::{YamlMap, YamlNode};
+use yaml_node::YamlNode;
 
 /// Parameters for loading the Compose files of a stack.
 pub struct StackRequest<'a> {

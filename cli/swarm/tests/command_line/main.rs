@@ -12,6 +12,7 @@ mod networks;
 mod one_off;
 mod payloads;
 mod port_warnings;
+mod recipes;
 mod requests;
 mod selectors;
 mod service_fixtures;

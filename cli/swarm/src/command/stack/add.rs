@@ -11,7 +11,7 @@ use model::random::SystemRandom;
 use super::files::FileFlags;
 use crate::command::secret_and_config::data::Alphabet;
 use crate::output::note;
-use crate::stack::{FILE_NAMES, LoadedStack};
+use crate::stack::{FILE_NAMES, YamlMap, parse_yaml};
 
 /// Stands for the name of the service in the files of a recipe.
 const PLACEHOLDER: &str = "__NAME__";
@@ -65,7 +65,8 @@ fn parse_name(text: &str) -> anyhow::Result<String> {
 
 pub fn run(Args { recipe, name }: &Args) -> anyhow::Result<()> {
     let main = FILE_NAMES.into_iter().find(|file| Path::new(file).exists());
-    let project = main.map(|_| load_project()).transpose()?;
+    let project =
+        main.map(|main| load_project().or_else(|error| read_alone(main).ok_or(error))).transpose()?;
     let folder = Path::new(name);
     if let Some(used) = project
         .and_then(|project| used_name(&project, name))
@@ -96,15 +97,20 @@ pub fn run(Args { recipe, name }: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn load_project() -> anyhow::Result<LoadedStack> {
-    FileFlags { profiles: vec!["*".into()], ..FileFlags::default() }.load(false)
+fn load_project() -> anyhow::Result<YamlMap> {
+    Ok(FileFlags { profiles: vec!["*".into()], ..FileFlags::default() }.load(false)?.file)
+}
+
+/// A project that already refers to the new service or to its password cannot be loaded yet.
+fn read_alone(main: &str) -> Option<YamlMap> {
+    parse_yaml(0, &fs::read_to_string(main).ok()?).ok()?.as_map().cloned()
 }
 
 /// The main file would silently override an included object with the same name.
-fn used_name(project: &LoadedStack, name: &str) -> Option<String> {
+fn used_name(project: &YamlMap, name: &str) -> Option<String> {
     let objects = [("service", ""), ("volume", "-data"), ("secret", "-password"), ("secret", "-member-key")];
     objects.into_iter().find_map(|(kind, suffix)| {
-        project.file.get(&format!("{kind}s"))?.get(&format!("{name}{suffix}"))?;
+        project.get(&format!("{kind}s"))?.get(&format!("{name}{suffix}"))?;
         Some(format!("the {kind} {name}{suffix}"))
     })
 }
