@@ -7,7 +7,8 @@ use model::limits::LOOK_TIME_MAX;
 use model::object::task_error::{TaskCause, TaskError};
 use tokio::time::timeout;
 
-use super::{TaskRunner, truncated_error, with_timeout};
+use super::status::truncated_error;
+use super::{TaskRunner, with_timeout};
 use crate::runtime::{RunError, TaskRuntime, TaskSetup};
 use crate::task::order::intent_changed;
 

@@ -13,7 +13,8 @@ use tracing::{info, warn};
 
 use super::group::wait_until;
 use super::health::ProbedHealth;
-use super::{FallibleStep, START_TIME_MAX, TaskRunner, with_timeout};
+use super::status::FallibleStep;
+use super::{START_TIME_MAX, TaskRunner, with_timeout};
 use crate::describe::mounted_network_folders;
 use crate::runtime::{ObservedTask, RunError, TaskRuntime};
 use crate::task::local_restart::{TaskEnd, needs_leader};

@@ -6,7 +6,8 @@ use model::object::{TaskId, TaskState};
 use tokio::time::Instant;
 use traffic::task_port::TaskAddresses;
 
-use super::{FallibleStep, TaskRunner, truncated_error};
+use super::TaskRunner;
+use super::status::{FallibleStep, truncated_error};
 use crate::machine::port_owner::PortOwners;
 use crate::ready::{self, ReadyCheckError};
 use crate::runtime::TaskRuntime;
