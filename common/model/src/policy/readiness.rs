@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use super::Labels;
 use super::health::{http_probe, tcp_probe};
 use super::table::{Label, LabelReader, LabelledObject, not_blank};
+use super::{Labels, Policy};
 use crate::object::container::{ReadyCheck, ReadyProbe};
 use crate::object::{AccessRole, FeatureLevel, ServiceSpec, TaskSpec};
 
@@ -58,17 +58,22 @@ pub(super) const LABELS: &[Label] = &[
     },
 ];
 
-/// The API refuses a spec with more than one check in a list.
+/// These are lists so that the API can refuse a service with two checks of the same kind.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ReadinessLabels {
     pub(super) ready: Vec<ReadyProbe>,
     pub(super) primary: Vec<ReadyProbe>,
 }
 
-impl ReadinessLabels {
+impl Policy {
     /// Returns the check that only the primary task passes.
     pub fn primary_probe(&self) -> Option<&ReadyProbe> {
-        self.primary.first()
+        self.readiness.primary.first()
+    }
+
+    /// Returns `true` if one task of the service is the primary, and all others are its standbys.
+    pub fn has_primary(&self) -> bool {
+        self.primary_probe().is_some()
     }
 }
 
@@ -83,9 +88,8 @@ impl TaskSpec {
 }
 
 impl ServiceSpec {
-    /// Returns `true` if one task is the primary, and all others are its standbys.
     pub fn has_primary(&self) -> bool {
-        self.policy().readiness.primary_probe().is_some()
+        self.policy().has_primary()
     }
 }
 

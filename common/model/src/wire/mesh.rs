@@ -113,7 +113,7 @@ impl From<&Policy> for MeshPolicy {
             connections: policy.connections.clone(),
             fixed_addresses: policy.fixed_addresses.clone(),
             wake_time: policy.scaling.wake_time(),
-            has_primary: policy.readiness.primary_probe().is_some(),
+            has_primary: policy.has_primary(),
             ..Self::default()
         }
     }

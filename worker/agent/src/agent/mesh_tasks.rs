@@ -87,8 +87,7 @@ fn local_task(table: &TaskTable, task: TaskId) -> Option<LocalTask> {
         has_started,
         is_ready,
         is_stopping,
-        is_standby: order.spec.service_labels.policy().readiness.primary_probe().is_some()
-            && status.primary_since.is_none(),
+        is_standby: order.spec.service_labels.policy().has_primary() && status.primary_since.is_none(),
         published: published.map(|port| (port.protocol, port.target)).collect(),
         proxy_protocol: order.spec.service_labels.policy().proxy_protocol.clone(),
         client,

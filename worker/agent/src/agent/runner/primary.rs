@@ -20,7 +20,7 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl TaskRunner {
     pub(super) fn primary_probe(&self) -> Option<&ReadyProbe> {
-        self.desired.spec.service_labels.policy().readiness.primary_probe()
+        self.desired.spec.service_labels.policy().primary_probe()
     }
 
     /// Returns `true` when the task has become the primary, and `false` when it has lost this role.
