@@ -1,6 +1,6 @@
 //! Resets the connections to a former primary task as soon as another task has taken its role.
 //!
-//! The table only says when to look. The proof is a connection that the node of another member accepts, so the reset also
+//! If the primary is in doubt, this node connects to the other members. Only a primary accepts such a connection, so the reset also
 //! works without a manager. Connections to the own address of a task, such as those for replication, are not affected.
 
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ pub struct PrimaryConnection {
 }
 
 impl PrimaryConnection {
-    /// Returns `true` if the task does not respond, or if the managers know a task that has taken the role after it.
+    /// Returns `true` if the task's node does not respond, or if the managers report a newer primary.
     fn is_in_doubt(&self, known: &KnownService, responds: impl Fn(NodeId) -> bool) -> bool {
         let claims = known.endpoints.iter().filter(|one| one.primary_since.is_some() && responds(one.node));
         !responds(self.node)
@@ -46,9 +46,12 @@ impl TrafficState {
         {
             tokio::time::sleep(CHECK_PERIOD).await;
             let mut one_for_each_task = BTreeMap::new();
-            self.shares.for_each(|progress| {
-                one_for_each_task.extend(progress.primary.get().map(|open| (open.task, **open)))
-            });
+            let current = table.borrow().clone();
+            for known in current.services().filter(|known| known.service.policy.has_primary) {
+                self.shares.for_each(known.service.id..=known.service.id, |progress| {
+                    one_for_each_task.extend(progress.primary.get().map(|open| (open.task, **open)))
+                });
+            }
             join_all(one_for_each_task.into_values().map(|open| self.cut_if_replaced(open))).await;
         }
     }

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -124,16 +125,16 @@ impl<K: Ord + Copy> ResourceBudget<K> {
     }
 
     pub fn cut_where(&self, is_selected: impl Fn(&Progress) -> bool) {
-        self.for_each(|progress| {
+        self.for_each(.., |progress| {
             if is_selected(progress) {
                 progress.cut();
             }
         });
     }
 
-    pub fn for_each(&self, mut visit: impl FnMut(&Progress)) {
+    pub fn for_each(&self, services: impl RangeBounds<K>, mut visit: impl FnMut(&Progress)) {
         let used = self.lock();
-        let clients = used.services.values().flat_map(|service| service.clients.values());
+        let clients = used.services.range(services).flat_map(|(_, service)| service.clients.values());
         clients.flat_map(|client| client.shares.values()).for_each(|(_, progress)| visit(progress));
     }
 
