@@ -63,21 +63,9 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
 async fn start(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let me = resolve(client, "self").await?;
     let mut all: Vec<Value> = client.get("/nodes").await?;
-    let is_manager = |node: &Value| text(node, &["Spec", "Role"]) == "manager";
     let managers = all.iter().filter(|node| is_manager(node)).count();
     if args.all {
-        let tasks: Vec<Value> = client.get("/tasks").await?;
-        let primaries = tasks.iter().filter(|task| text(task, &["Status", "Role"]) == "primary");
-        let with_primary: Vec<&str> = primaries.map(|task| text(task, &["NodeID"])).collect();
-        all.sort_by_key(|node| {
-            let id = text(node, &["ID"]);
-            (
-                with_primary.contains(&id),
-                id == me,
-                is_manager(node),
-                text(node, &["Description", "Hostname"]).to_owned(),
-            )
-        });
+        sort_for_reboot(&mut all, &client.get::<Vec<Value>>("/tasks").await?, &me);
     } else {
         all.clear();
         for name in &args.nodes {
@@ -97,6 +85,20 @@ async fn start(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+fn is_manager(node: &Value) -> bool {
+    text(node, &["Spec", "Role"]) == "manager"
+}
+
+fn sort_for_reboot(nodes: &mut [Value], tasks: &[Value], connected: &str) {
+    let primaries = tasks.iter().filter(|task| text(task, &["Status", "Role"]) == "primary");
+    let with_primary: Vec<&str> = primaries.map(|task| text(task, &["NodeID"])).collect();
+    nodes.sort_by_key(|node| {
+        let id = text(node, &["ID"]);
+        let hostname = text(node, &["Description", "Hostname"]).to_owned();
+        (with_primary.contains(&id), id == connected, is_manager(node), hostname)
+    });
 }
 
 async fn wait(client: &ApiClient) -> anyhow::Result<()> {
@@ -133,5 +135,25 @@ async fn wait(client: &ApiClient) -> anyhow::Result<()> {
             Err(error) => return Err(error.into()),
         }
         polling.sleep(Duration::MAX).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn workers_reboot_first_and_primary_tasks_last() {
+        let mut nodes =
+            [("primary", "worker"), ("connected", "manager"), ("other", "manager"), ("standby", "worker")]
+                .map(|(id, role)| json!({ "ID": id, "Spec": { "Role": role } }));
+        let tasks = ["primary", "standby"].map(|role| json!({ "NodeID": role, "Status": { "Role": role } }));
+        sort_for_reboot(&mut nodes, &tasks, "connected");
+        assert_eq!(
+            nodes.each_ref().map(|node| text(node, &["ID"])),
+            ["standby", "other", "connected", "primary"]
+        );
     }
 }
