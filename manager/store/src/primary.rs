@@ -9,7 +9,7 @@ use model::object::{ServiceId, Task};
 use crate::Tables;
 
 impl Tables {
-    /// Returns `true` if the task is ready and is to stay. The last report of a lost node does not count.
+    /// Returns `true` if the task is ready and is not being stopped. Tasks on lost nodes do not count.
     pub fn is_working(&self, task: &Task) -> bool {
         task.should_run() && task.is_serving() && task.node.is_some_and(|node| !self.is_lost(node))
     }

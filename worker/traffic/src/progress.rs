@@ -25,7 +25,7 @@ pub struct Progress {
     connection: Option<Arc<Progress>>,
     /// The task at the other end, if it runs on another node.
     pub remote: OnceLock<RemoteTask>,
-    /// Boxed, because few connections lead to a primary task.
+    /// This is boxed to save memory, because few connections lead to a primary task.
     pub primary: OnceLock<Box<PrimaryConnection>>,
 }
 

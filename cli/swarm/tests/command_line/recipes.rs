@@ -1,4 +1,4 @@
-//! `swarm stack add`, which needs no cluster. `tests/databases` runs its result.
+//! Tests the files that `swarm stack add` writes. `tests/databases` deploys them in a cluster.
 
 use std::fs;
 use std::process::Command;

@@ -43,7 +43,7 @@ pub fn replicas_warning(before: Option<&Service>, after: &Service) -> Option<Str
         ServiceMode::Global | ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => 1,
     };
     if after.spec().has_primary() {
-        // Its members copy the data themselves.
+        // The members of such a service replicate the data themselves.
         return (1..before.map_or(0, replicas)).contains(&replicas(after)).then(|| {
             "the remaining members can lack the majority to elect a primary task. If they do, add the others again".into()
         });

@@ -105,7 +105,7 @@ pub struct BackupRecord {
     /// The backup with which the last restore has replaced the data. It stays usable until the data has a backup of its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_from: Option<RestoreOrigin>,
-    /// For a service with a primary task: the history in the names of its backups, whichever member has written them.
+    /// For a service with a primary task: the history ID in the names of its backups, which all members share.
     #[serde(default, skip_serializing_if = "is_default")]
     pub shared_history: Option<u64>,
 }

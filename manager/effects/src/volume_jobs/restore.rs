@@ -54,7 +54,7 @@ impl JobRunner {
         // Record the volumes that keep the old content before the node proceeds, because the node can complete the
         // restore even after this job has failed.
         self.record(JobStep::Keep { began_at: stored.job.since }).await;
-        // The restored member comes first, so that no other member is emptied in vain.
+        // The restored member comes first, so that the other members keep their data if its restore fails.
         for node in &mut nodes {
             node.proceed().await?;
             self.follow(node, VolumeReport::Done, stored).await?;

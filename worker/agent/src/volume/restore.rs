@@ -65,7 +65,7 @@ impl VolumeExchange {
         .await
     }
 
-    /// Lets `prepare` fill the incoming folders, and makes them the content of the volumes when the leader proceeds.
+    /// Calls `prepare` to fill the incoming folders. They replace the content of the volumes after the leader has sent `Proceed`.
     async fn replace_content(
         &self,
         volumes: &[RestoredVolume],

@@ -13,7 +13,7 @@ use crate::command::secret_and_config::data::Alphabet;
 use crate::output::note;
 use crate::stack::{FILE_NAMES, YamlMap, parse_yaml};
 
-/// Stands for the name of the service in the files of a recipe.
+/// The placeholder for the name of the service in the files of a recipe.
 const PLACEHOLDER: &str = "__NAME__";
 const PASSWORD_CHARS: u32 = 32;
 /// The name is part of hostnames and of the names of other objects.
@@ -148,7 +148,7 @@ fn include(main: &str, name: &str) -> anyhow::Result<()> {
     ensure!(!before.lines().any(|line| line.starts_with("include:")), "the file has a list already");
     let separator = if before.ends_with('\n') { "" } else { "\n" };
     fs::write(main, format!("{before}{separator}{line}"))?;
-    // The line has no effect in a file with another layout, such as JSON.
+    // Appending a line does not work for every file, such as one in JSON.
     if !load_project().is_ok_and(|project| used_name(&project, name).is_some()) {
         fs::write(main, before)?;
         bail!("the line has no effect");

@@ -104,7 +104,7 @@ pub struct BucketFlags {
 }
 
 impl BucketFlags {
-    /// Asks for the secret key, and returns a target in which only the fields of the bucket are set.
+    /// Asks for the secret key, and returns a target for the bucket. The caller sets its name and its other settings.
     pub fn into_spec(self) -> anyhow::Result<BackupTargetSpec> {
         Ok(BackupTargetSpec {
             secret_key: self.s3.as_ref().map(|_| prompt::read_secret("Secret access key: ")).transpose()?,

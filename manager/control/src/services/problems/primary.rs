@@ -1,4 +1,4 @@
-//! Causes of a service with a primary task: it has no primary, it has two, or it cannot lose another member.
+//! Problems of a service with a primary task: it has no primary, it has two, or it cannot lose another member.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
