@@ -42,7 +42,6 @@ use model::limits::{
 use model::object::{ClusterId, NodeId};
 use model::random::{Random, SystemRandom};
 use model::time::Clock;
-use nix::sys::socket::{setsockopt, sockopt};
 use quinn::{Runtime, TokioRuntime};
 use system::shutdown::BackgroundTasks;
 use tokio::sync::{Notify, mpsc};
@@ -70,9 +69,6 @@ const GOODBYE: Duration = Duration::from_millis(200);
 /// Minimum time between two stateless resets. After a restart, a node responds with a reset to packets of connections
 /// that it no longer knows.
 const RESET_INTERVAL: Duration = Duration::from_millis(1);
-/// Size of the kernel's buffer for incoming packets. The leader receives the responses of all nodes at once, and the default
-/// size only has room for about a hundred packets.
-const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 
 /// Address and timeouts of the QUIC transport.
 #[derive(Clone, Debug)]
@@ -480,11 +476,7 @@ fn endpoint(
         quinn::EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, reset_key.as_slice())));
     config.cid_generator(|| Box::new(ConnectionIds));
     config.min_reset_interval(RESET_INTERVAL);
-    let socket = UdpSocket::bind(listen).map_err(failed)?;
-    // Without root, the kernel reduces the size to its limit.
-    let _ = setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES);
-    #[cfg(target_os = "linux")]
-    let _ = setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES);
+    let socket = socket::bind(listen).map_err(failed)?;
     let socket = TokioRuntime.wrap_udp_socket(socket).map_err(failed)?;
     let socket = Arc::new(FaultySocket { socket, faults });
     quinn::Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(TokioRuntime))

@@ -2,18 +2,38 @@
 //! an error.
 
 use std::io::{self, IoSliceMut};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
+use nix::sys::socket::{setsockopt, sockopt};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
 /// Number of reads in a row after which the socket lets other tasks run, while a simulated fault drops all received
 /// packets.
 const DISCARDS_MAX: usize = 32;
+/// Size of the kernel's buffer for incoming packets. The leader receives the responses of all nodes at once, and the default
+/// size only has room for about a hundred packets.
+const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
+/// Size of the kernel's buffer for outgoing packets. Packets for a dead machine in the same subnet wait there for three seconds,
+/// until ARP gives up. With the default size, one such machine can fill the buffer, and block the packets for all others.
+const SEND_BUFFER_BYTES: usize = 4 << 20;
+
+pub(super) fn bind(listen: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = UdpSocket::bind(listen)?;
+    // Without root, the kernel reduces the sizes to its limits.
+    let _ = setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES);
+    let _ = setsockopt(&socket, sockopt::SndBuf, &SEND_BUFFER_BYTES);
+    #[cfg(target_os = "linux")]
+    {
+        let _ = setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES);
+        let _ = setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER_BYTES);
+    }
+    Ok(socket)
+}
 
 /// Controls the simulated network faults of one transport, for tests and `swarm lab cut`.
 #[derive(Clone, Debug, Default)]
@@ -92,5 +112,36 @@ impl AsyncUdpSocket for FaultySocket {
 
     fn may_fragment(&self) -> bool {
         self.socket.may_fragment()
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::process::Command;
+
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn packets_for_dead_machines_do_not_block_the_socket() {
+        // Only this thread enters the namespace.
+        let in_namespace = std::thread::spawn(|| {
+            unshare(CloneFlags::CLONE_NEWNET).unwrap();
+            let subnet = "ip link add own up type veth peer name other && ip link set other up && ip address add 10.0.0.1/24 dev own";
+            assert!(Command::new("sh").args(["-c", subnet]).status().unwrap().success());
+            let send_all = |socket: UdpSocket, machines: std::ops::Range<u8>| {
+                socket.set_nonblocking(true).unwrap();
+                let mut targets = machines.flat_map(|host| [SocketAddr::from(([10, 0, 0, host], 2377)); 300]);
+                targets
+                    .try_for_each(|target| socket.send_to(&[0; 1_200], target).map(drop))
+                    .map_err(|error| error.kind())
+            };
+            let any = SocketAddr::from(([0; 4], 0));
+            assert_eq!(send_all(UdpSocket::bind(any).unwrap(), 10..40), Err(io::ErrorKind::WouldBlock));
+            assert_eq!(send_all(bind(any).unwrap(), 40..70), Ok(()));
+        });
+        in_namespace.join().unwrap();
     }
 }
