@@ -138,8 +138,9 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
     ));
     late_responses.inspect(|definition| script.line(&format!(" {definition}")));
     script.line(" chain redirected {");
+    // Version 1.1 of nftables refuses IP addresses after the heartbeat, because it no longer knows the protocol there.
     script.rule(format!(
-        "tcp flags & (syn | ack) == syn meta nfproto @heartbeat {connection} != @open meta mark set {HOLD_MARK:#x}"
+        "tcp flags & (syn | ack) == syn {connection} != @open meta nfproto @heartbeat meta mark set {HOLD_MARK:#x}"
     ));
     late_responses.inspect(|_| script.rule("meta l4proto udp ct timeout set \"late_responses\""));
     script.end();

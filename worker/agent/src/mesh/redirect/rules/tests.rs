@@ -50,7 +50,7 @@ table inet t {
  set open { type ipv4_addr . ipv4_addr . inet_service; flags dynamic,timeout; timeout 1s; }
  set heartbeat { type nf_proto; flags dynamic,timeout; timeout 5s; elements = { ipv4 }; }
  chain redirected {
-  tcp flags & (syn | ack) == syn meta nfproto @heartbeat ip saddr . ip daddr . tcp dport != @open meta mark set 0x53000001
+  tcp flags & (syn | ack) == syn ip saddr . ip daddr . tcp dport != @open meta nfproto @heartbeat meta mark set 0x53000001
  }
  chain select { type filter hook prerouting priority -160; policy accept;
   ct state != new accept
