@@ -96,7 +96,15 @@ impl<'a> CopySearch<'a> {
         // The copy of a higher slot never replaces the data of the first slot, even after `volume release`.
         let lowest = copies.values().map(KnownCopy::lowest_slot).min();
         if sorted.nodes.is_empty() && self.joins_others {
-            let is_first = |copy: &KnownCopy<'_>| !copy.is_outdated && Some(copy.lowest_slot()) == lowest;
+            // If the copy of the first slot was deleted, the lowest one belongs to another replica.
+            let is_taken = |copy: &KnownCopy<'_>| {
+                copy.users
+                    .iter()
+                    .any(|(name, slot)| *name == own.0 && self.is_exclusive && self.has_task(*slot))
+            };
+            let is_first = |copy: &KnownCopy<'_>| {
+                !copy.is_outdated && Some(copy.lowest_slot()) == lowest && !is_taken(copy)
+            };
             let best =
                 copies.values().filter(|copy| is_first(copy)).map(|copy| copy.importance(self.tables)).max();
             sorted.nodes = current(&|copy| is_first(copy) && Some(copy.importance(self.tables)) == best);
@@ -151,11 +159,11 @@ impl<'a> CopySearch<'a> {
     /// Returns `true` if the slot must not use the copy of this slot of its service. A cache of a removed slot is free,
     /// and so is the copy of an earlier global service with the same name, whose slot is 0.
     fn excludes(&self, other: u64, may_be_lost: bool) -> bool {
-        let exists = || {
-            let mut tasks = self.tables.tasks_of_slot(self.service.id, TaskSlot::Number(other));
-            tasks.any(|task| task.should_run())
-        };
-        self.is_exclusive && other != 0 && other != self.slot && (!may_be_lost || exists())
+        self.is_exclusive && other != 0 && other != self.slot && (!may_be_lost || self.has_task(other))
+    }
+
+    fn has_task(&self, slot: u64) -> bool {
+        self.tables.tasks_of_slot(self.service.id, TaskSlot::Number(slot)).any(|task| task.should_run())
     }
 
     fn known_copies(
@@ -236,4 +244,31 @@ fn is_in_use(tables: &Tables, node: NodeId) -> bool {
     tables.nodes.get(node).is_some_and(|node| {
         node.status.state != NodeState::Down && node.spec.availability != NodeAvailability::Drain
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::object::VolumeCopyId;
+
+    use super::*;
+    use crate::problems::testing::TestView;
+
+    #[test]
+    fn first_replica_starts_on_a_free_node_after_its_copy_was_deleted() {
+        let mut view = TestView::new(3, 1);
+        let service = view.add_members("-ss", &[]);
+        view.tables.set::<VolumeCopy>(VolumeCopyId(1), None);
+        let search = CopySearch {
+            tables: &view.tables,
+            service: &service,
+            spec: service.spec(),
+            slot: 1,
+            joins_others: true,
+            is_exclusive: true,
+        };
+        let data = LocalData::Volume("data".into());
+        let sorted = search.sort(&data, std::iter::empty());
+        assert_eq!(sorted.nodes, BTreeSet::new());
+        assert_eq!(Vec::from_iter(sorted.excluded.into_keys()), [NodeId(2), NodeId(3)]);
+    }
 }
