@@ -9,9 +9,9 @@ use model::object::maintenance::Maintenance;
 use model::object::ports::PortProtocol;
 use model::object::stack_access::StackAccess;
 use model::object::{
-    Attachment, Cluster, FeatureLevel, LocalData, ManagedCertificate, Network, NetworkId, Node, NodeId,
-    NodeState, NotificationTarget, Payload, PayloadKind, Service, ServiceId, StackRevision, Task, TaskSlot,
-    TrialRecord, Version, VolumeCopy, VolumeJob,
+    Attachment, Cluster, FeatureLevel, LocalData, ManagedCertificate, Network, NetworkId, Node,
+    NodeAvailability, NodeId, NodeState, NotificationTarget, Payload, PayloadKind, Service, ServiceId,
+    StackRevision, Task, TaskSlot, TrialRecord, Version, VolumeCopy, VolumeJob,
 };
 use model::time::Timestamp;
 
@@ -216,6 +216,10 @@ impl Tables {
 
     pub fn is_ready(&self, node: NodeId) -> bool {
         self.nodes.get(node).is_some_and(|node| node.status.state == NodeState::Ready)
+    }
+
+    pub fn is_drained(&self, node: NodeId) -> bool {
+        self.nodes.get(node).is_some_and(|node| node.spec.availability == NodeAvailability::Drain)
     }
 
     /// Returns `true` if a node is down or was removed from the cluster.

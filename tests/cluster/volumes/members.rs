@@ -69,7 +69,14 @@ async fn connections_commands_and_backups_follow_the_primary_task() {
 
     // Each released copy returns to its own member.
     test.swarm("service scale db=0", true).await;
-    test.swarm("volume release data", true).await;
+    assert!(test.swarm("volume release data", false).await.contains("no member of db has lost"));
+    for worker in [1, 2] {
+        let node = test.cluster.id(worker);
+        test.swarm(&format!("node update --availability drain {node}"), true).await;
+        assert!(test.swarm("volume release data", false).await.contains("db has no primary task"));
+        test.swarm("volume release data --node-is-off", true).await;
+        test.swarm(&format!("node update --availability active {node}"), true).await;
+    }
     for worker in [1, 2] {
         test.swarm(&format!("volume recover data --node {}", test.cluster.id(worker)), true).await;
     }

@@ -26,7 +26,7 @@ use crate::host::ClusterControl;
 use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
 
-/// Lets the tasks that use the data start without it. If some copies are lost, the other replicas keep their data.
+/// Lets the tasks that use the data start without it.
 pub(crate) async fn release(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: VolumeRequest = call.json(context).await?;
     let control = context.control()?;
@@ -34,20 +34,40 @@ pub(crate) async fn release(context: &ApiContext, mut call: ApiCall) -> ApiResul
     let data = find(&tables, &request.name)?;
     let findings = NodeFindings::of(&*control, &tables, &data).await?;
     change(&*control, &call.caller, |tables| {
-        let mut released: Vec<_> =
-            copies(tables, &data).into_iter().filter(|copy| !copy.is_outdated).collect();
-        if released.iter().any(|copy| findings.is_lost(tables, copy)) {
-            released.retain(|copy| findings.is_lost(tables, copy));
-        }
+        let mut released = copies_to_release(tables, &data, &findings)?;
         released.iter().try_for_each(|copy| check_idle(tables, copy))?;
         // A task keeps its changed project files until the next deployment replaces the task.
         check_unused(tables, &data, |node| {
             !data.is_project() && released.iter().any(|copy| copy.node == node)
         })?;
+        let is_confirmed = request.node_is_off || released.iter().all(|copy| findings.fault(copy).is_some());
+        volumes::members::prepare_release(tables, &mut released, is_confirmed)
+            .map_err(|refusal| ApiError::conflict(refusal.to_string()))?;
         Ok((released.into_iter().filter_map(|copy| give_up(tables, copy, &findings)).collect(), ()))
     })
     .await?;
     Ok(response::no_content())
+}
+
+/// Returns the lost copies, or else those on drained nodes, so that the other replicas keep their data. Otherwise, returns all copies.
+fn copies_to_release(
+    tables: &Tables,
+    data: &LocalData,
+    findings: &NodeFindings,
+) -> Result<Vec<VolumeCopy>, ApiError> {
+    let mut current = copies(tables, data);
+    current.retain(|copy| !copy.is_outdated);
+    if current.iter().any(|copy| findings.is_lost(tables, copy)) {
+        current.retain(|copy| findings.is_lost(tables, copy));
+    } else if current.iter().any(|copy| tables.is_drained(copy.node)) {
+        current.retain(|copy| tables.is_drained(copy.node));
+    } else if let Some(service) = current.iter().find_map(|copy| volumes::members::service_of(tables, copy)) {
+        return Err(ApiError::conflict(format!(
+            "no member of {} has lost the {data}. To replace a member, drain its node or turn it off first",
+            service.name()
+        )));
+    }
+    Ok(current)
 }
 
 /// Makes a known copy the current one, by default the standby copy. Returns the copies as they were before.
@@ -158,7 +178,7 @@ impl Selection<'_> {
     }
 }
 
-/// A job that updates a standby copy is no obstacle, because it fails when its source becomes outdated.
+/// A job that updates a standby copy is ignored, because it fails when its source becomes outdated.
 fn check_idle(tables: &Tables, copy: &VolumeCopy) -> Result<(), ApiError> {
     if tables.active_job(copy).is_none_or(|job| job.kind == VolumeJobKind::Standby) {
         return Ok(());

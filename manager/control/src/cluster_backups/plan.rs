@@ -47,10 +47,7 @@ pub fn plan(
         .map(|(name, _)| name)
         .filter(|name| name.is_of_volumes() && name.time.since(now) < CLOCK_SKEW_MAX)
         .collect();
-    let lost = tables
-        .volume_copies
-        .iter()
-        .filter(|copy| !copy.is_outdated && is_lost(copy.node) && !members::is_covered(tables, copy));
+    let lost = members::copies_to_back_up(tables).filter(|copy| is_lost(copy.node));
     let mut volumes: Vec<_> = lost.filter_map(|copy| lost_volume(tables, copy, &backups)).collect();
     volumes.sort_by(|one, other| one.name.cmp(&other.name));
     let is_unknown = |name: &&String| tables.copies_of(&LocalData::Volume((*name).clone())).next().is_none();

@@ -20,12 +20,11 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
         no_entry_address(view, settings),
         no_cluster_backup(view),
     ];
-    let of_volumes =
-        view.tables.volume_copies.iter().filter(|copy| !members::is_covered(view.tables, copy)).map(|copy| {
-            no_backup(view, copy)
-                .or_else(|| backup_next_to_data(view, copy))
-                .or_else(|| not_restorable(view, copy))
-        });
+    let of_volumes = members::copies_to_back_up(view.tables).map(|copy| {
+        no_backup(view, copy)
+            .or_else(|| backup_next_to_data(view, copy))
+            .or_else(|| not_restorable(view, copy))
+    });
     of_cluster.into_iter().chain(of_volumes).flatten().chain(sockets::privileged_services(view)).collect()
 }
 
@@ -91,13 +90,11 @@ fn not_restorable(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> 
 fn backup_next_to_data(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> {
     let (_, policy) = backup::policy(view.tables, copy).filter(|(_, policy)| policy.schedule.is_some())?;
     let target = backup::target(view.tables, &policy.target).ok()?;
-    (target.node() == Some(copy.node) && !copy.is_outdated && !is_outside(view.tables, target)).then(|| {
-        Problem {
-            object: backups::problem(copy, "", String::new(), view.now).object,
-            summary: format!("The backups are stored on {}, like the data itself", copy.hostname),
-            effect: "They are lost together with the machine. Use a target on another node, or in S3.".into(),
-            ..missing(view, "backup-on-same-node", "", "backups")
-        }
+    (target.node() == Some(copy.node) && !is_outside(view.tables, target)).then(|| Problem {
+        object: backups::problem(copy, "", String::new(), view.now).object,
+        summary: format!("The backups are stored on {}, like the data itself", copy.hostname),
+        effect: "They are lost together with the machine. Use a target on another node, or in S3.".into(),
+        ..missing(view, "backup-on-same-node", "", "backups")
     })
 }
 
@@ -105,8 +102,7 @@ fn backup_next_to_data(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Prob
 fn no_backup(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> {
     let (service, policy) = backup::policy(view.tables, copy)?;
     let is_cache = policy_of(service, service.spec(), &copy.data) == LostDataPolicy::Empty;
-    if policy.schedule.is_some() || copy.is_outdated || is_cache || !can_be_copied(service.spec(), &copy.data)
-    {
+    if policy.schedule.is_some() || is_cache || !can_be_copied(service.spec(), &copy.data) {
         return None;
     }
     Some(Problem {

@@ -16,7 +16,7 @@ use store::Tables;
 
 use super::{StoredJob, backup};
 
-/// Returns the service with a primary task to one of whose members the copy belongs.
+/// Returns the service that uses the copy, if this service has a primary task.
 pub fn service_of<'a>(tables: &'a Tables, copy: &VolumeCopy) -> Option<&'a Arc<Service>> {
     let mut services = copy.users.keys().filter_map(|name| tables.service_by_name(name));
     services.find(|service| {
@@ -42,30 +42,68 @@ pub fn leading_copy<'a>(tables: &'a Tables, copy: &'a VolumeCopy) -> Option<&'a 
         .min_by_key(|other| (Some(other.node) != primary, tables.is_lost(other.node), other.id))
 }
 
+/// Returns the current copies of all volumes, but only one copy for the members of a service.
+pub fn copies_to_back_up(tables: &Tables) -> impl Iterator<Item = &Arc<VolumeCopy>> {
+    tables.volume_copies.iter().filter(|copy| !copy.is_outdated && !is_covered(tables, copy))
+}
+
 /// Returns `true` if the backups of another member's copy also cover this one.
 pub fn is_covered(tables: &Tables, copy: &VolumeCopy) -> bool {
     leading_copy(tables, copy).is_some_and(|leading| leading.id != copy.id)
 }
 
-/// Returns the history in the names of the backups of any copy.
+/// Returns the history ID for the names of the copy's backups. All members of a service use the same ID.
 pub fn backup_history(tables: &Tables, copy: &VolumeCopy) -> u64 {
     all_copies(tables, copy).find_map(|other| other.backups.shared_history).unwrap_or(copy.history())
 }
 
+/// Returns `true` if an outdated copy was released while its service had no primary. It can then have writes that no member has.
+pub(super) fn may_have_last_writes(copy: &VolumeCopy) -> bool {
+    copy.copied_at.is_none() && copy.users.values().any(|slots| !slots.is_empty())
+}
+
+/// Makes sure that a copy cannot return to its service, whose members have later data.
+fn clear_slots(copy: &mut VolumeCopy) {
+    copy.users.values_mut().for_each(BTreeSet::clear);
+}
+
+/// Prepares the release of the copies of unavailable members. Only a primary proves that the other members have all writes.
+pub fn prepare_release(
+    tables: &Tables,
+    released: &mut [VolumeCopy],
+    is_confirmed: bool,
+) -> anyhow::Result<()> {
+    let Some(service) = released.iter().find_map(|copy| service_of(tables, copy)) else { return Ok(()) };
+    if tables.primary_task(service.id).is_some() {
+        released.iter_mut().for_each(clear_slots);
+        return Ok(());
+    }
+    let hostnames = Vec::from_iter(released.iter().map(|copy| copy.hostname.as_str()));
+    ensure!(
+        is_confirmed,
+        "{} has no primary task, so the last writes may only be on {}. Bring a member back if you can. To continue without these \
+         writes, turn the machines off, and repeat the command with --node-is-off",
+        service.name(),
+        hostnames.join(" and ")
+    );
+    Ok(())
+}
+
 /// Returns the reason if a user may not make `chosen` a current copy instead of `replaced`.
 ///
-/// Each copy belongs to one member. An outdated one only returns while the service stands still, and if nothing has replaced it.
-/// Otherwise, its member could become the primary without some confirmed writes.
+/// Each copy belongs to one member. An outdated copy is only accepted while there is no primary, and if the members are not known
+/// to have later data. Otherwise, its member could become the primary without some confirmed writes.
 pub fn check_selection(tables: &Tables, chosen: &VolumeCopy, replaced: &[VolumeCopy]) -> anyhow::Result<()> {
     let all = || replaced.iter().chain([chosen]);
     let Some(service) = all().find_map(|copy| service_of(tables, copy)) else { return Ok(()) };
     let (name, data) = (service.name(), chosen.data.name_in_command());
     let slots: BTreeSet<_> = all().filter_map(|copy| copy.users.get(name)).flatten().collect();
     let is_replaced = slots.is_empty() || replaced.iter().any(|copy| !copy.is_outdated);
+    let may_return = may_have_last_writes(chosen) || !is_replaced;
     ensure!(
-        !chosen.is_outdated || !is_replaced && tables.primary_task(service.id).is_none(),
-        "the other members of {name} have newer data. Delete this copy with `swarm volume rm {data} --node {}`, so that a new \
-         member can start there",
+        !chosen.is_outdated || may_return && tables.primary_task(service.id).is_none(),
+        "the members of {name} have continued without this copy, so it cannot return. `swarm help databases` shows how to read it. \
+         To start a new member there, delete it with `swarm volume rm {data} --node {}`",
         chosen.node
     );
     ensure!(
@@ -123,8 +161,8 @@ pub(super) fn check(tables: &Tables, stored: &StoredJob) -> anyhow::Result<()> {
     stored.members.iter().try_for_each(|copy| backup::check_can_stop(tables, copy))
 }
 
-/// Returns the copies of the other members that change when a backup or a restore has ended: all of them get its result, and a
-/// complete restore gives up those on lost nodes.
+/// Returns the copies of the other members with the result of a backup or a restore. A complete restore also marks the copies on
+/// lost nodes as outdated.
 pub(super) fn with_result(tables: &Tables, stored: &StoredJob, is_complete: bool) -> Vec<Arc<VolumeCopy>> {
     let mut changed = Vec::new();
     for copy in stored.copies.iter().filter(|_| stored.job.kind.backup_target().is_some()) {
@@ -135,8 +173,7 @@ pub(super) fn with_result(tables: &Tables, stored: &StoredJob, is_complete: bool
             other.backups = copy.backups.clone();
             other.is_outdated = is_complete && stored.lost_members(tables).any(|lost| lost.id == other.id);
             if other.is_outdated {
-                // Without a slot, it cannot return to the restored service.
-                other.users.values_mut().for_each(BTreeSet::clear);
+                clear_slots(&mut other);
             }
             changed.push(Arc::new(other));
         }

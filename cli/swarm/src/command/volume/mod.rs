@@ -179,7 +179,7 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
         Command::Restore(args) => return backup::restore(args, client).await,
         Command::Target { command } => return target::run(command, client).await,
         Command::Cancel(args) => (args.volume, None, "cancel"),
-        Command::Release(args) => (args.volume, None, "release"),
+        Command::Release(args) => return recover::release(args, client).await,
         Command::Rm(args) => (args.volume, args.node, "remove"),
     };
     let request = VolumeRequest { name, node: node.unwrap_or_default(), ..VolumeRequest::default() };

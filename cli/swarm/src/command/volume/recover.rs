@@ -10,8 +10,9 @@ use crate::output::{human, note, print_line};
 
 /// Start a service without its lost data
 ///
-/// The tasks that use the volume start with an empty volume. If only some replicas have lost their data, the others keep
-/// theirs. Nothing is deleted: `swarm volume recover` makes a released copy the current one again.
+/// The tasks that use the volume start with an empty volume. If only some replicas have lost their data, or are on
+/// drained nodes, the others keep theirs. Nothing is deleted: `swarm volume recover` makes a released copy the current one again.
+/// A replicated database that has no primary task needs --node-is-off, because its other members can lack the last writes.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Example:
@@ -19,6 +20,9 @@ Example:
 pub struct ReleaseArgs {
     /// Name of the volume, or absolute path of the folder
     pub volume: String,
+
+    #[command(flatten)]
+    pub confirmation: NodeIsOffFlag,
 }
 
 /// Use the copy of a volume on another node
@@ -75,6 +79,12 @@ pub struct NodeIsOffFlag {
     /// Confirm that the lost machine is turned off, so that no task writes to its copy
     #[arg(long)]
     pub node_is_off: bool,
+}
+
+pub async fn release(args: ReleaseArgs, client: &ApiClient) -> anyhow::Result<()> {
+    let request = request(args.volume, None, &args.confirmation);
+    client.post(&format!("{PATH}/release"), &request).await?;
+    Ok(print_line(&request.name)?)
 }
 
 pub async fn recover(args: RecoverArgs, client: &ApiClient) -> anyhow::Result<()> {

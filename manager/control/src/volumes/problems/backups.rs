@@ -19,11 +19,7 @@ const END_DELAY_MAX: Duration = Duration::from_secs(12 * 3_600);
 const RESTORE_FAILURE_SHOWN: Duration = Duration::from_secs(24 * 3_600);
 
 pub(crate) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
-    let copies = view
-        .tables
-        .volume_copies
-        .iter()
-        .filter(|copy| !copy.is_outdated && !members::is_covered(view.tables, copy));
+    let copies = members::copies_to_back_up(view.tables);
     copies.flat_map(|copy| [missing_backup(view, copy), failed_restore(view, copy)]).flatten().collect()
 }
 

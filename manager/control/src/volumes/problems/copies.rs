@@ -132,21 +132,38 @@ pub(crate) fn outdated_members(view: &ProblemView<'_>) -> Vec<Problem> {
     let obstacle = |copy: &VolumeCopy| {
         let node = tables.nodes.get(copy.node).filter(|node| node.status.state == NodeState::Ready)?;
         let service = members::service_of(tables, copy)?;
-        tables.primary_task(service.id)?;
         let waiting =
             tables.tasks_of_service(service.id).find(|task| task.should_run() && task.node.is_none())?;
+        let has_primary = tables.primary_task(service.id).is_some();
+        let (label, action, effect) = match (has_primary, members::may_have_last_writes(copy)) {
+            (true, false) => (
+                "Fix",
+                "rm",
+                "After its removal, the member starts there, and copies the data of the primary task.",
+            ),
+            (true, true) => (
+                "Delete the copy",
+                "rm",
+                "The copy can have writes that the members lack. `swarm help databases` shows how to read it first.",
+            ),
+            (false, true) => (
+                "Fix",
+                "recover",
+                "The copy can have the last writes, and its member can still return with them.",
+            ),
+            (false, false) => return None,
+        };
         let summary =
             format!("its outdated copy on {} keeps a new member of {} away", copy.hostname, service.name());
-        let removal = format!(
-            "swarm volume rm {} --node {}",
+        let line = format!(
+            "swarm volume {action} {} --node {}",
             copy.data.name_in_command(),
             node_reference(tables, node)
         );
         Some(Problem {
             severity: ProblemSeverity::Warning,
-            effect: "After its removal, the member starts there, and copies the data of the primary task."
-                .into(),
-            command: command("Fix", removal),
+            effect: effect.into(),
+            command: command(label, line),
             ..problem(copy, "member-outdated", summary, waiting.meta.created_at)
         })
     };

@@ -3,7 +3,7 @@
 mod anonymous_data;
 pub(crate) mod backups;
 pub(crate) mod copied_files;
-mod copies;
+pub(crate) mod copies;
 pub(crate) mod data;
 mod labels;
 mod ways_back;

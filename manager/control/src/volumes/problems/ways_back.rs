@@ -21,10 +21,28 @@ pub(super) fn ways_back(tables: &Tables, data: &LocalData, node: NodeId, now: Ti
     let name = data.name_in_command();
     let lost = tables.copy_on(data, node);
     let of_members = || lost.into_iter().flat_map(|copy| members::all_copies(tables, copy));
+    let is_drained = tables.is_drained(node) && !tables.is_lost(node);
+    let condition = match tables.nodes.get(node) {
+        Some(_) if is_drained => "It starts as soon as the node is active. If you give up the node",
+        Some(_) => "It starts as soon as the node returns. If the machine is lost and turned off",
+        None => "If the machine is turned off",
+    };
+    let service = lost.and_then(|copy| members::service_of(tables, copy));
+    if service.is_some_and(|service| tables.primary_task(service.id).is_some()) {
+        return format!(
+            "{condition}, `swarm volume release {name}` starts it on another node, where it gets the data from the other members."
+        );
+    }
+    let release = if service.is_some() { "release --node-is-off" } else { "release" };
     if of_members().any(|copy| !tables.is_lost(copy.node)) {
         return format!(
-            "It starts as soon as the node returns. If the machine is lost and turned off, `swarm volume release {name}` starts \
-             it on another node, where it gets the data from the other members."
+            "{condition}, `swarm volume {release} {name}` continues with the remaining members. They can lack the last writes, \
+             because there is no primary task."
+        );
+    }
+    if is_drained && matches!(data, LocalData::Volume(_)) {
+        return format!(
+            "{condition}, `swarm volume move {name} --to NODE` starts it elsewhere with its data."
         );
     }
     let standbys = tables.copies_of(data).filter(|copy| {
@@ -42,12 +60,8 @@ pub(super) fn ways_back(tables: &Tables, data: &LocalData, node: NodeId, now: Ti
     let describe = |WayBack { time, command, source }: &WayBack| {
         format!("`{command}` uses {source} from {} ago. ", duration_in_words(now.since(*time)).to_lowercase())
     };
-    let condition = match tables.nodes.get(node) {
-        Some(_) => "It starts as soon as the node returns. If the machine is lost and turned off",
-        None => "If the machine is turned off",
-    };
     let with_data: String = ways.iter().map(describe).collect();
-    format!("{condition}: {with_data}`swarm volume release {name}` starts it elsewhere without this data.")
+    format!("{condition}: {with_data}`swarm volume {release} {name}` starts it elsewhere without this data.")
 }
 
 /// Returns `None` if the copy has no backup, or if the target is lost, too.
@@ -80,11 +94,34 @@ fn restore(tables: &Tables, copy: &VolumeCopy) -> Option<WayBack> {
 mod tests {
     use std::sync::Arc;
 
-    use model::object::VolumeCopyId;
     use model::object::backup_target::BackupTarget;
+    use model::object::{NodeAvailability, VolumeCopyId};
 
     use super::*;
     use crate::problems::testing::{NOW, TestView, ago};
+
+    #[test]
+    fn release_of_a_member_is_only_harmless_while_there_is_a_primary() {
+        let data = LocalData::Volume("data".into());
+        #[rustfmt::skip]
+        let cases = [ // labels, roles, node 3 is drained instead of down, expected part of the text
+            (&[("swarm.primary.cmd", "check")][..], "Ps-", false, "turned off, `swarm volume release data` starts it"),
+            (&[("swarm.primary.cmd", "check")],     "Ps-", true,  "give up the node, `swarm volume release data` starts it"),
+            (&[("swarm.primary.cmd", "check")],     "s--", false, "--node-is-off data` continues with the remaining members. They can lack"),
+            (&[],                                   "ss-", true,  "`swarm volume move data --to NODE`"),
+        ];
+        for (labels, roles, is_drained, expected) in cases {
+            let mut view = TestView::new(3, 1);
+            view.add_members(roles, labels);
+            if is_drained {
+                view.node(3, |node| node.spec.availability = NodeAvailability::Drain);
+            } else {
+                view.fail(3, ago(60));
+            }
+            let text = ways_back(&view.tables, &data, NodeId(3), NOW);
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 
     #[test]
     fn newest_data_comes_first_and_the_empty_start_last() {

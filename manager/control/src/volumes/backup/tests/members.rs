@@ -1,7 +1,7 @@
 //! Tests of the backups and restores of a service with a primary task.
 
 use super::*;
-use crate::volumes::members::{backup_history, leading_copy};
+use crate::volumes::members::{backup_history, check_selection, leading_copy, prepare_release};
 
 const LABELS: [(&str, &str); 4] = [
     ("swarm.primary.cmd", "check"),
@@ -101,9 +101,9 @@ fn outdated_copy_only_returns_to_its_own_slot_while_the_service_stands_still() {
     #[rustfmt::skip]
     let cases: [(_, _, &[u64], &[u128], _); 6] = [ // roles, outdated, slots, replaced copies, refusal
         ("---", true,  &[3], &[],     ""),
-        ("Ps-", true,  &[3], &[],     "have newer data"),
-        ("---", true,  &[],  &[],     "have newer data"),
-        ("---", true,  &[2], &[2],    "have newer data"),
+        ("Ps-", true,  &[3], &[],     "have continued"),
+        ("---", true,  &[],  &[],     "have continued"),
+        ("---", true,  &[2], &[2],    ""),
         ("---", false, &[],  &[2],    ""),
         ("---", false, &[],  &[1, 2], "needs its own copy"),
     ];
@@ -112,11 +112,46 @@ fn outdated_copy_only_returns_to_its_own_slot_while_the_service_stands_still() {
         let users = [("db".into(), slots.iter().copied().collect())].into();
         let chosen = VolumeCopy { is_outdated, users, ..VolumeCopy::clone(&copy(&view, 3)) };
         let replaced = Vec::from_iter(replaced.iter().map(|id| VolumeCopy::clone(&copy(&view, *id))));
-        let refusal = crate::volumes::members::check_selection(&view.tables, &chosen, &replaced).err();
+        let refusal = check_selection(&view.tables, &chosen, &replaced).err();
         let refusal = refusal.map(|refusal| refusal.to_string()).unwrap_or_default();
         assert!(
             refusal.contains(expected) && refusal.is_empty() == expected.is_empty(),
             "{roles} {slots:?}: {refusal}"
+        );
+    }
+}
+
+#[test]
+fn copy_that_was_moved_away_does_not_replace_its_successor() {
+    let view = database("---");
+    let successor = VolumeCopy::clone(&copy(&view, 3));
+    let moved = VolumeCopy { is_outdated: true, copied_at: Some(NOW), node: NodeId(4), ..successor.clone() };
+    assert!(check_selection(&view.tables, &moved, &[successor]).is_err());
+}
+
+#[test]
+fn release_without_a_primary_needs_a_confirmation_and_can_be_undone() {
+    #[rustfmt::skip]
+    let cases = [ // roles at the release, is confirmed, command that `doctor` names while there is no primary
+        ("Ps-", false, Ok(None)),
+        ("s--", false, Err(())),
+        ("s--", true,  Ok(Some("swarm volume recover data --node n3"))),
+    ];
+    for (roles, is_confirmed, expected) in cases {
+        let view = database(roles);
+        let mut released = [VolumeCopy { is_outdated: true, ..VolumeCopy::clone(&copy(&view, 3)) }];
+        let result = prepare_release(&view.tables, &mut released, is_confirmed).map_err(drop);
+
+        let mut view = database("---");
+        let [released] = released;
+        view.tables.set(released.id, Some(Arc::new(released)));
+        let waiting = Task::new(TaskId(3), ServiceId(1), TaskSlot::Number(3), 1, TaskState::Running);
+        view.tables.set(waiting.id, Some(Arc::new(waiting)));
+        let problems = view.problems(crate::volumes::problems::copies::outdated_members);
+        assert_eq!(
+            result.map(|()| problems.first().map(|problem| problem.command.line.as_str())),
+            expected,
+            "{roles}"
         );
     }
 }
