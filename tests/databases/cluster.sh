@@ -6,6 +6,8 @@ PREFIX=${PREFIX:-databases} NODES=3 MANAGERS=3 TARGET=1 ADMIN=${ADMIN:-1}
 ROOT=/var/tmp/$PREFIX
 # shellcheck source=tests/search/src/table/machines.sh
 source "$here/../search/src/table/machines.sh"
+# shellcheck source=tests/databases/common.sh
+source "$here/common.sh"
 set -o pipefail
 
 # The other machines can still refer to the previous mount, so each mount needs a new device.
@@ -39,7 +41,7 @@ install_machine() {
 }
 
 create_machines() {
-  command docker image inspect postgres-test &>/dev/null || "$here/image.sh"
+  build_image
   mkdir -p "$ROOT"/{rows,shop}
   command docker save postgres-test >"$ROOT/image.tar"
   # The tests continue with this program while it is rebuilt.
@@ -53,15 +55,10 @@ remove_machines() {
   rm -rf --one-file-system "$ROOT"
 }
 
-# add_postgres BASE_IMAGE: the base image already contains the packages that the Dockerfile would download.
-add_postgres() {
-  swarm stack add postgres
-  sed -i "s/^FROM .*/FROM $1/; /^RUN apt-get/,/[^\\]\$/d" db/Dockerfile
-}
-
 write_project() {
   cp "$here/writer.py" "$ROOT/rows"
-  add_postgres postgres-test
+  swarm stack add postgres
+  use_base_image db/Dockerfile postgres-test
   cat >>compose.yaml <<END
 services:
   writer:
@@ -106,10 +103,7 @@ longest_pause() {
     "$ROOT/rows/confirmed"
 }
 
-count_lost_rows() {
-  cut -d ' ' -f 2 "$ROOT/rows/confirmed" | sort >"$ROOT/confirmed"
-  sql 'select key from rows' | sort | comm -23 "$ROOT/confirmed" - | wc -l
-}
+count_lost_rows() { count_lost_rows_of "$ROOT/rows/confirmed"; }
 
 select_target() {
   TARGET=$1

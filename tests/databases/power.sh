@@ -10,6 +10,8 @@ SWARM=$(realpath "${SWARM:-$here/../../target/release/swarm}")
 export GROUP=${GROUP:-power} NET=10.85.0 CPUS=${CPUS:-1} WAIT_SECONDS=900
 # shellcheck source=tests/servers/laptop.sh
 source "$here/../servers/laptop.sh"
+# shellcheck source=tests/databases/common.sh
+source "$here/common.sh"
 
 roles() { on 1 "swarm service ps --filter desired-state=running --format '{{.Role}} {{.Node}}' shop_db"; }
 sql() { PGHOST=$NET.1 machines outside psql --no-align --tuples-only --command "$1"; }
@@ -18,12 +20,12 @@ has_rows() { [ "$(wc -l <confirmed)" -ge "$1" ]; }
 await_rows() { eventually has_rows $(($(wc -l <confirmed) + 50)); }
 
 install_machines() {
-  docker image inspect postgres-test &>/dev/null || "$here/image.sh"
+  build_image
   machines up 3
   mkdir shop
   (cd shop && "$SWARM" stack add postgres)
-  # The machines would need minutes to build the image, and cannot download its packages.
-  sed -i 's/^FROM .*/FROM postgres-test/; /^RUN apt-get/,/[^\\]$/d' shop/db/Dockerfile
+  use_base_image shop/db/Dockerfile postgres-test
+  # The machines would need minutes to build the image.
   sed -i 's/build: \./image: member\n    ports: ["5432:5432"]/' shop/db/compose.yaml
   echo 'create table rows (key text primary key)' >shop/db/initdb.d/rows.sql
   docker build --quiet --tag member shop/db
@@ -56,9 +58,8 @@ power_failure() {
   await_rows
   machines boot "$primary"
   eventually is_complete
-  cut -d ' ' -f 2 confirmed | sort >keys
-  lost=$(sql 'select key from rows' | sort | comm -23 keys - | wc -l)
-  echo "vm$primary: $lost of $(wc -l <keys) rows lost"
+  lost=$(count_lost_rows_of confirmed)
+  echo "vm$primary: $lost of $(wc -l <confirmed.keys) rows lost"
   [ "$lost" = 0 ]
 }
 

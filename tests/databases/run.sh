@@ -20,7 +20,7 @@ inject() {
   wait_for has_new_row "$(date +%s.%N)"
   wait_for is_complete || wait_for is_complete # a member may first have to notice that it is stuck
   lost=$(count_lost_rows)
-  echo "$1 n$2: pause $(longest_pause "$began") s, $lost of $(wc -l <"$ROOT/confirmed") rows lost"
+  echo "$1 n$2: pause $(longest_pause "$began") s, $lost of $(wc -l <"$ROOT/rows/confirmed.keys") rows lost"
 }
 
 random_faults() {
@@ -160,7 +160,41 @@ fourth_member() {
   inject crash "$(node_with primary)"
 }
 
-advises_removal() { { swarm doctor || true; } | grep -c "swarm volume rm shop_db-data --node n$TARGET"; }
+advises() { { swarm doctor || true; } | grep -c "swarm volume $1 shop_db-data --node n$TARGET"; }
+has_no_primary() { ! node_with primary; }
+
+# The member of a drained node is replaced, while the others keep their data.
+retire_a_node() {
+  select_target "$(node_with primary)"
+  swarm node update --availability drain "n$TARGET"
+  wait_for swarm volume release shop_db-data
+  swarm node update --availability active "n$TARGET"
+  wait_for advises rm
+  wait_for swarm volume rm shop_db-data --node "n$TARGET"
+  inject true 1
+  [ "$lost" = 0 ]
+}
+
+# The user gives up the only two members that have the last rows, and their machines return.
+release_too_early() {
+  local node
+  select_target 3
+  for node in 2 3; do swarm node demote "n$node"; done
+  on 1 pkill -STOP --full 'bin/patroni|postgres'
+  wait_for has_new_row "$(date +%s.%N)"
+  sleep 10
+  at_once cut_power 2 3
+  on 1 pkill -KILL --full 'bin/patroni|postgres'
+  for node in 2 3; do wait_for is_down "$node"; done
+  wait_for has_no_primary
+  swarm volume release shop_db-data --node-is-off
+  at_once power_on 2 3
+  for TARGET in 2 3; do wait_for advises recover; done
+  for node in 2 3; do swarm volume recover shop_db-data --node "n$node"; done
+  for node in 2 3; do wait_for swarm node promote "n$node"; done
+  inject true 1
+  [ "$lost" = 0 ]
+}
 
 # Needs the step `restore`.
 restore_without_a_member() {
@@ -170,7 +204,7 @@ restore_without_a_member() {
   swarm volume restore shop_db-data --key-file "$ROOT/key" --node-is-off
   : >"$ROOT/rows/confirmed"
   power_on 3
-  wait_for advises_removal
+  wait_for advises rm
   swarm volume recover shop_db-data --node n3 && return 1
   swarm volume rm shop_db-data --node n3
   inject true 1
@@ -193,14 +227,16 @@ restore() {
 # Outside of G19: the remaining member continues after the user has given up the others.
 lose_two() {
   local node
-  for node in 2 3; do swarm node demote "n$node"; done
   select_target 3
+  for node in 2 3; do swarm node demote "n$node"; done
   at_once power_off 2 3
   for node in 2 3; do remove_node "$node"; done
-  swarm volume release shop_db-data
+  wait_for has_no_primary
+  swarm volume release shop_db-data && return 1
+  swarm volume release shop_db-data --node-is-off
   for node in 2 3; do install_again "$node"; done
   wait_for is_complete
-  echo "$(count_lost_rows) of $(wc -l <"$ROOT/confirmed") rows lost"
+  echo "$(count_lost_rows) of $(wc -l <"$ROOT/rows/confirmed.keys") rows lost"
   : >"$ROOT/rows/confirmed"
 }
 
@@ -243,7 +279,7 @@ redis_with_sentinel() {
 steps=("$@")
 [ $# -gt 0 ] || steps=(update_moves_the_role_once failover_time failover_time_of_plain_patroni without_managers processor_load
   power_failure_of_all_machines full_disk_of_primary random_faults asynchronous pgbench
-  redis_with_sentinel changed_secrets fourth_member restore
+  redis_with_sentinel changed_secrets fourth_member retire_a_node release_too_early restore
   restore_without_a_member lose_two)
 trap '((BASH_SUBSHELL)) || { echo "FAILED: $BASH_COMMAND in ${FUNCNAME[*]}"; swarm service ps --no-trunc shop_db; swarm doctor; }' ERR
 [ -n "${KEEP:-}" ] || trap remove_machines EXIT

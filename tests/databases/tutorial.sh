@@ -6,6 +6,8 @@ set -Eeuo pipefail
 exec </dev/null
 # shellcheck source=tests/servers/disaster.sh
 source "$(dirname "$0")/../servers/disaster.sh"
+# shellcheck source=tests/databases/common.sh
+source "$top/tests/databases/common.sh"
 kind=${1:-single}
 
 # This replaces the download from a registry.
@@ -27,13 +29,13 @@ write_project() {
 replicate_database() {
   sed -i '/^  db:/,$d; s|@db/postgres|@db/app|; s/service_healthy/service_started/' compose.yaml
   swarm stack add postgres
-  sed -i '/^RUN apt-get/,/[^\\]$/d' db/Dockerfile
+  use_base_image db/Dockerfile postgres:17
   sed -i "s/^DB_PASSWORD=.*/DB_PASSWORD=$(cat db/secrets/password)/" .env
   volume=feeds_db-data
 }
 
 prepare() {
-  docker image inspect postgres-test &>/dev/null || "$top/tests/databases/image.sh"
+  build_image
   start_servers
   provide_postgres 1 2 3
   mkdir feeds && cd feeds
