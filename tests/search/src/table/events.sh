@@ -183,7 +183,7 @@ drain() {
   set_availability active "$TARGET"
 }
 
-VOLUMES='named shared copy backup both'
+VOLUMES='named shared copy backup both primary'
 move_volumes() { for name in $VOLUMES; do wait_for swarm volume move "$name" --to n3; done; }
 
 release_volumes() {

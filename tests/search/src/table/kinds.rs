@@ -57,6 +57,7 @@ pub const KINDS: &[ServiceKind] = &[
     kind("copy",        &[Rows, Bound],          "volumes: ['copy:/data']", "replicas: 1, labels: {swarm.copy: 30s}"),
     kind("backup",      &[Rows, Bound],          "volumes: ['backup:/data']", "replicas: 1, labels: {swarm.backup: '* * * * *'}"),
     kind("both",        &[Rows, Bound],          "volumes: ['both:/data']", "replicas: 1, labels: {swarm.copy: 30s, swarm.backup: '* * * * *'}"),
+    kind("primary",     &[Rows, Bound],          "volumes: ['primary:/data']", "replicas: 1, labels: {swarm.primary.http: 80/role}"),
     kind("files",       &[VersionIn("/files/version")],   "volumes: ['./files:/files:ro']", "replicas: 1"),
     kind("secret",      &[VersionIn("/run/secrets/key")], "secrets: [key]", "replicas: 1"),
     kind("socket",      &[],                     "volumes: ['/var/run/docker.sock:/docker.sock']", "replicas: 1, labels: {swarm.docker-socket: engine}"),
@@ -133,7 +134,7 @@ pub fn compose_file(processors: usize) -> String {
     let services: String =
         KINDS.iter().filter(|kind| kind.name != "process").map(ServiceKind::definition).collect();
     let services = services.replace("MOST_CPUS", &format!("{:.1}", processors as f64 * 0.6));
-    let volumes = ["named", "shared", "copy", "backup", "both"]
+    let volumes = ["named", "shared", "copy", "backup", "both", "primary"]
         .map(|name| format!("  {name}: {{name: {name}}}\n"))
         .concat();
     format!("name: {STACK}\nservices:\n{services}volumes:\n{volumes}secrets:\n  key: {{file: secret}}\n")

@@ -16,6 +16,7 @@ cat >www/cgi-bin/relay <<'END'
 printf '\r\n'
 wget -q -O /dev/null http://fixed/cgi-bin/page && exec wget -q -O - http://name/cgi-bin/page
 END
+echo primary >www/role
 chmod +x www/cgi-bin/*
 
 case $FAULT in
