@@ -11,9 +11,9 @@ PROGRAM, OUT = sys.argv[1:]
 TOP = Path(__file__).resolve().parents[2]
 BOOK = Path(tempfile.mkdtemp())
 SOURCE = BOOK / "src"
-# The table of the README determines the order of the guide.
-GUIDE = re.findall(r"^\| \[[\w-]+\]\((cli/guide/.*?)\)", (TOP / "README.md").read_text(), re.MULTILINE)
-FURTHER = ["GUARANTEES.md", "SECURITY.md", "PERFORMANCE.md", "CHANGELOG.md"]
+# The README determines the order of the guide.
+GUIDE = re.findall(r"\((cli/guide/.*?)\)", (TOP / "README.md").read_text().partition("## Guide")[2])
+FURTHER = ["GUARANTEES.md", "KNOWN_DEFECTS.md", "SECURITY.md", "PERFORMANCE.md", "CHANGELOG.md"]
 PAGES = {
     TOP / "README.md": "index.md",
     **{TOP / path: Path(path).name for path in GUIDE},
