@@ -91,6 +91,8 @@ power_off() {
   local group end=$((SECONDS + 60))
   [ -e "$machines/$1/pid" ] || return 0
   ip -n "$switch" link delete "port$1"
+  # Otherwise, programs live long enough to notice that systemd has ended, and record an error that no power failure causes.
+  ip netns pids "$GROUP-$1" | xargs --no-run-if-empty kill -STOP 2>/dev/null || true
   kill -KILL "$(cat "$machines/$1/pid")" || true
   rm "$machines/$1/pid"
   ip netns delete "$GROUP-$1"
