@@ -4,6 +4,7 @@ use model::engine_api::container::{ContainerSpec, HealthCheck};
 use model::engine_api::service::{Mode, ReplicatedJob, ServiceSpec};
 use model::engine_api::task::{NetworkAttachment, RestartPolicy, TaskSpec};
 use model::object::project::ProjectFolderName;
+use model::policy::access::ACCESS_STACKS_LABEL;
 
 use super::{container, new_spec};
 
@@ -24,6 +25,10 @@ pub fn one_off(name: &str) -> ServiceSpec {
 /// network aliases, published ports and labels. Proxies and log collectors also use the labels to find tasks.
 pub fn one_off_like(name: &str, original: &ServiceSpec) -> ServiceSpec {
     let mut spec = one_off(name);
+    // Without this label, the socket of a viewer would show the whole cluster.
+    if let Some(stacks) = original.labels.get(ACCESS_STACKS_LABEL) {
+        spec.labels.insert(ACCESS_STACKS_LABEL.into(), stacks.clone());
+    }
     let networks = original.task_networks().iter().map(|network| NetworkAttachment {
         target: network.target.clone(),
         aliases: Vec::new(),
@@ -74,7 +79,10 @@ mod tests {
     fn one_off_task_gets_the_environment_but_not_the_traffic_of_a_service() {
         let original = json!({
             "Name": "shop_web",
-            "Labels": {"com.docker.stack.namespace": "shop", "swarm.after": "db:healthy", "traefik.enable": "true"},
+            "Labels": {
+                "com.docker.stack.namespace": "shop", "swarm.after": "db:healthy", "traefik.enable": "true",
+                "swarm.access.stacks": "shop",
+            },
             "TaskTemplate": {
                 "ContainerSpec": {
                     "Image": "shop:1@sha256:00", "Command": ["/entry"], "Args": ["serve"], "Env": ["A=1"], "Dir": "/app",
@@ -95,7 +103,7 @@ mod tests {
         });
         let original: ServiceSpec = serde_json::from_value(original).expect("valid spec");
         let expected = json!({
-            "Name": "run-1", "Labels": {},
+            "Name": "run-1", "Labels": {"swarm.access.stacks": "shop"},
             "TaskTemplate": {
                 "ContainerSpec": {
                     "Image": "shop:1@sha256:00", "Command": ["/entry"], "Args": ["serve"], "Env": ["A=1"], "Dir": "/app",

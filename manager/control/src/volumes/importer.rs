@@ -17,6 +17,7 @@ use model::object::service::NetworkAttachment;
 use model::object::volume::names_in_slot;
 use model::object::volume_job::{VolumeJob, VolumeJobKind};
 use model::object::{LocalData, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskSpec, VolumeCopy};
+use model::policy::access::ACCESS_STACKS_LABEL;
 use model::policy::backup::RESTORE_COMMAND_LABEL;
 use model::time::Timestamp;
 use model::wire::backups::TaskCommand;
@@ -66,7 +67,11 @@ impl<'a> DumpImport<'a> {
         let task = isolated_task(self.service.spec(), &name, job);
         // The anonymous volumes of a job are removed with its container.
         let mode = ServiceMode::ReplicatedJob { concurrent_max: 1, completions: 1 };
-        let mut importer = Service::new(id, ServiceSpec { name, task, mode, ..ServiceSpec::default() }, now);
+        // Without this label, the socket of a viewer would show the whole cluster.
+        let scope = self.service.spec().labels.get_key_value(ACCESS_STACKS_LABEL);
+        let labels = scope.into_iter().map(|(name, value)| (name.clone(), value.clone())).collect();
+        let spec = ServiceSpec { name, labels, task, mode, ..ServiceSpec::default() };
+        let mut importer = Service::new(id, spec, now);
         // The program of an operator stays in its sandbox.
         importer.owner.clone_from(&self.service.owner);
         importer.first_sandboxed_spec = self.service.first_sandboxed_spec.map(|_| 0);
