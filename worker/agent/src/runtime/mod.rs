@@ -174,7 +174,7 @@ impl From<NetworkNotReady> for RunError {
 
 impl RunError {
     /// Replaces the text by `describe(text)`, and keeps the cause.
-    fn describe(self, describe: impl FnOnce(&str) -> String) -> Self {
+    pub(crate) fn describe(self, describe: impl FnOnce(&str) -> String) -> Self {
         match self {
             Self::Temporary(error) => Self::Temporary(error.describe(describe)),
             Self::Fatal(error) => Self::Fatal(error.describe(describe)),

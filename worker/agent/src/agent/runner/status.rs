@@ -8,6 +8,7 @@ use tracing::{debug, info};
 
 use super::TaskRunner;
 use crate::runtime::RunError;
+use crate::task::hidden_options::hide_options;
 use crate::task::next_step::{
     StatusChange, StepFailure, TaskStep, after_failure, after_success, retry_pause,
 };
@@ -48,6 +49,7 @@ impl TaskRunner {
         if let Some(kind) = kind {
             FAILURES[kind as usize].add(1);
         }
+        let error = error.describe(|text| hide_options(text, &self.desired.spec.task));
         let failure = after_failure(step, error, &self.facts());
         self.observed = None;
         let error = match failure {
