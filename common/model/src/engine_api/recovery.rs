@@ -53,5 +53,7 @@ document! {
         pub newer_backup: String,
         /// ID of the restore in progress.
         pub job: String,
+        /// `true` if the volume belongs to a stack of operators.
+        pub is_sandboxed: bool,
     }
 }

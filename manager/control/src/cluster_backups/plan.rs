@@ -12,6 +12,7 @@ use model::policy::data::LostDataPolicy;
 use model::time::Timestamp;
 use store::Tables;
 
+use crate::boundary::owner_of_data;
 use crate::placement::policy_of;
 use crate::volumes::{backup, members, restore, users};
 
@@ -96,5 +97,6 @@ fn lost_volume(tables: &Tables, copy: &Arc<VolumeCopy>, backups: &[&BackupName])
         created_at: own.map(|own| own.time.to_rfc3339()).unwrap_or_default(),
         newer_backup: newer.map(ToString::to_string).unwrap_or_default(),
         job: job.map(|job| job.id.to_string()).unwrap_or_default(),
+        is_sandboxed: tables.stack_access().is_sandboxed(owner_of_data(tables, &copy.data)),
     })
 }

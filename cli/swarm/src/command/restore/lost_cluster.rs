@@ -20,6 +20,7 @@ use super::{Args, plan};
 use crate::client::connect::MANAGERS_PATH;
 use crate::client::{ApiClient, escape};
 use crate::command::volume::backup::restore_lost;
+use crate::command::volume::job;
 use crate::command::volume::target::{BucketFlags, read_key};
 use crate::command::{NodeRoleArg, node};
 use crate::context::ssh::SshAddress;
@@ -170,28 +171,19 @@ fn confirm(args: &Args) -> anyhow::Result<()> {
     .into())
 }
 
+/// The volumes of operators come last, and their restores continue while the services start. Otherwise, one operator could keep
+/// all stacks from starting.
 async fn restore_volumes(args: &Args, client: &ApiClient) -> anyhow::Result<()> {
     wait_for_nodes(client).await?;
-    let mut tried = BTreeSet::new();
-    // One backup can contain several volumes, so each restore changes the plan.
-    let remaining = loop {
-        let plan: ClusterRestorePlan = client.get_with_retries(RECOVERY_PATH).await?;
-        let is_new = |volume: &&LostVolume| !volume.backup.is_empty() && tried.insert(volume.backup.clone());
-        let Some(volume) = plan.volumes.iter().find(is_new) else { break plan.volumes };
-        match restore_lost(client, volume, &plan.target, key_file(args)?).await {
-            Err(error) if is_interruption(&error) => return Err(error),
-            Err(error) => note(&format!("{error:#}")),
-            Ok(()) => {}
-        }
-    };
-    let failed: Vec<&str> =
-        remaining.iter().filter(|volume| !volume.backup.is_empty()).map(|volume| &*volume.name).collect();
+    let remaining = restore_each(args, client, false).await?;
+    let failed = with_backup(&remaining, false).map(|volume| &*volume.name).collect::<Vec<_>>();
     ensure!(
         failed.is_empty(),
         "these volumes were not restored: {}. No service starts yet. Remove the cause, restore another backup with \
          `swarm volume restore`, or give up the data with `swarm volume release`. Then repeat this command",
         printable(&failed.join(", "))
     );
+    let remaining = restore_each(args, client, true).await?;
     client.post_empty(&format!("{RECOVERY_PATH}/finish")).await?;
     note(
         "The cluster is restored, and its services are starting. Point your domains to the new machines, and run `swarm doctor`.",
@@ -201,6 +193,52 @@ async fn restore_volumes(args: &Args, client: &ApiClient) -> anyhow::Result<()> 
     if settings["Spec"]["EncryptionConfig"]["AutoLockManagers"] == true {
         note("Managers still need the unlock key after a restart. `swarm unlock-key` shows it.");
     }
+    wait_for_volumes_of_operators(client, &remaining).await
+}
+
+fn with_backup(volumes: &[LostVolume], is_sandboxed: bool) -> impl Iterator<Item = &LostVolume> {
+    volumes.iter().filter(move |volume| !volume.backup.is_empty() && volume.is_sandboxed == is_sandboxed)
+}
+
+/// Tries each backup of the operators or of the admins once. Returns all volumes that are not restored yet.
+async fn restore_each(
+    args: &Args,
+    client: &ApiClient,
+    is_sandboxed: bool,
+) -> anyhow::Result<Vec<LostVolume>> {
+    let mut tried = BTreeSet::new();
+    // One backup can contain several volumes, so each restore changes the plan.
+    loop {
+        let plan: ClusterRestorePlan = client.get_with_retries(RECOVERY_PATH).await?;
+        let next =
+            with_backup(&plan.volumes, is_sandboxed).find(|volume| tried.insert(volume.backup.clone()));
+        let Some(volume) = next else { return Ok(plan.volumes) };
+        match restore_lost(client, volume, &plan.target, key_file(args)?).await {
+            Err(error) if is_interruption(&error) => return Err(error),
+            Err(error) => note(&format!("{error:#}")),
+            Ok(()) => {}
+        }
+    }
+}
+
+async fn wait_for_volumes_of_operators(client: &ApiClient, volumes: &[LostVolume]) -> anyhow::Result<()> {
+    let mut failed = Vec::new();
+    for LostVolume { name, job: id, .. } in with_backup(volumes, true) {
+        if id.is_empty() {
+            failed.push(name.as_str());
+        } else if let Err(error) = job::wait(client, id, false).await {
+            if is_interruption(&error) {
+                return Err(error);
+            }
+            note(&format!("{error:#}"));
+            failed.push(name);
+        }
+    }
+    ensure!(
+        failed.is_empty(),
+        "these volumes of operators were not restored, so their tasks wait: {}. `swarm doctor` lists the ways to continue",
+        printable(&failed.join(", "))
+    );
     Ok(())
 }
 

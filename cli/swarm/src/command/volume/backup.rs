@@ -178,7 +178,8 @@ pub async fn restore(args: RestoreVolumeArgs, client: &ApiClient) -> anyhow::Res
     args.options.run(client, "restore", &request).await
 }
 
-/// Restores a volume of a lost cluster, or waits for the restore that an earlier command has started.
+/// Restores a volume of a lost cluster, or waits for the restore that an earlier command has started. Does not wait for a volume
+/// of operators, because they choose the command that imports a dump.
 pub async fn restore_lost(
     client: &ApiClient,
     volume: &LostVolume,
@@ -186,7 +187,10 @@ pub async fn restore_lost(
     key_file: &Path,
 ) -> anyhow::Result<()> {
     if !volume.job.is_empty() {
-        return job::wait(client, &volume.job, false).await.map(drop);
+        if !volume.is_sandboxed {
+            job::wait(client, &volume.job, false).await?;
+        }
+        return Ok(());
     }
     let args = RestoreVolumeArgs {
         volume: volume.name.clone(),
@@ -197,7 +201,7 @@ pub async fn restore_lost(
         options: BackupJobFlags {
             target: Some(target.into()),
             node: Some(volume.node.clone()),
-            detach: false,
+            detach: volume.is_sandboxed,
             quiet: false,
         },
     };

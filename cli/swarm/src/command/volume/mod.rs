@@ -4,7 +4,7 @@
 pub mod backup;
 mod backup_content;
 pub mod drain;
-mod job;
+pub(crate) mod job;
 mod recover;
 pub mod target;
 
