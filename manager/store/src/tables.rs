@@ -56,6 +56,7 @@ impl Tables {
             sandboxed: BTreeSet::new(),
             shares: BTreeSet::new(),
             adopted_volumes: BTreeSet::new(),
+            earlier_images: BTreeSet::new(),
         };
         self.cluster().map_or(&EMPTY, |cluster| &cluster.stack_access)
     }

@@ -154,6 +154,7 @@ prop_compose! {
             denied: denied.into_iter().map(|(node, until)| (NodeId(node), Timestamp(until))).collect(),
             next_raft_id,
             managers_changed_at: Timestamp(next_raft_id),
+            changed_by_client_at: Timestamp(next_raft_id),
             restored_by: next_raft_id,
             restoring_from: None,
             address_pools,

@@ -31,6 +31,8 @@ pub struct ClusterBackups {
     pub schedule: String,
     /// Time of the state in the last backup.
     pub last_at: Option<Timestamp>,
+    /// Number of services in the last backup, without one-off jobs. A removed service leaves no other trace.
+    pub services: u64,
     /// Set if the last backup has failed, or lacks something.
     pub failure: Option<JobFailure>,
     /// The images in the target that no service uses any more, each with the time of the first backup without it.

@@ -39,6 +39,9 @@ pub struct Cluster {
     /// When a manager was last added to or removed from the Raft group, apart from the first manager. Zero if this has
     /// never happened.
     pub managers_changed_at: Timestamp,
+    /// When a client has last changed this object, for example to revoke a certificate, or to rotate a join token.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub changed_by_client_at: Timestamp,
     pub address_pools: Vec<String>,
     pub subnet_size: u32,
     pub data_path_port: u32,
@@ -89,6 +92,7 @@ impl Cluster {
             // The first manager has Raft ID 1.
             next_raft_id: 2,
             managers_changed_at: Timestamp::default(),
+            changed_by_client_at: Timestamp::default(),
             address_pools: Vec::new(),
             subnet_size: 24,
             data_path_port: 4789,

@@ -20,6 +20,9 @@ pub struct StackAccess {
     pub shares: BTreeSet<StackShare>,
     /// Volumes of sandboxed stacks that a task or a command of an admin has created, so that they lack the label of their owner.
     pub adopted_volumes: BTreeSet<String>,
+    /// The stack and the name of each image that a deleted revision has built. Nodes can still have the image under this name.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub earlier_images: BTreeSet<(String, String)>,
 }
 
 /// The permission for stacks to use objects that they do not own.

@@ -41,7 +41,7 @@ pub fn admit(
             stacks.insert(owners::changed_stack(proposer, tables, change)?);
         }
     }
-    if !stacks.is_empty() || !tables.stack_access().sandboxed.is_empty() {
+    if !stacks.is_empty() || removes_revision(changes) || !tables.stack_access().sandboxed.is_empty() {
         check_boundaries(proposer.role, tables, &stacks, changes)?;
     }
     record_author(&proposer.author, tables, changes);
@@ -58,6 +58,9 @@ fn check_boundaries(
     let mut after = tables.clone();
     stacks.iter().try_for_each(|stack| sandbox::enter(&mut after, stack))?;
     sandbox::adopt_restored_volumes(&mut after, changes);
+    if removes_revision(changes) {
+        sandbox::keep_image_names(&mut after, changes);
+    }
     if let Some(cluster) = after.cluster().filter(|_| after.stack_access() != tables.stack_access()) {
         changes.push(ProposedChange::Cluster(ObjectWrite::update(Cluster::clone(cluster))));
     }
@@ -68,6 +71,10 @@ fn check_boundaries(
         .iter()
         .filter(|_| role < AccessRole::Admin)
         .try_for_each(|change| neighbours::check_change(tables, &after, change))
+}
+
+fn removes_revision(changes: &[ProposedChange]) -> bool {
+    changes.iter().any(|change| matches!(change, ProposedChange::StackRevision(ObjectWrite::Remove { .. })))
 }
 
 pub(super) fn written_services(changes: &mut [ProposedChange]) -> impl Iterator<Item = &mut Service> {

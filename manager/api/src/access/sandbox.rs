@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::boundary::{owner_of_data, privileged_stacks, services_of};
+use control::boundary::{claimed_images, owner_of_data, privileged_stacks, services_of};
 use model::object::service::UpdateState;
 use model::object::stack_access::{SharedKind, StackAccess, is_name_in_stack};
 use model::object::volume_job::VolumeJobKind;
@@ -17,6 +17,9 @@ use crate::http::error::ApiError;
 
 /// Maximum number of sandboxed stacks. At the limit, stacks without objects and data are dropped, and then new ones are rejected.
 const SANDBOXED_STACKS_MAX: usize = 2_000;
+
+/// Number of names in `StackAccess::earlier_images` from which only those of admins are added.
+const EARLIER_IMAGES_MAX: usize = 2_000;
 
 /// Why operators cannot change a stack of the admins.
 pub const PRIVILEGED_STACK: &str =
@@ -106,6 +109,19 @@ pub(super) fn adopt_restored_volumes(tables: &mut Tables, changes: &[ProposedCha
         }
         set_access(tables, access);
     }
+}
+
+/// Keeps other stacks from using the images that deleted revisions have built.
+pub(super) fn keep_image_names(tables: &mut Tables, changes: &[ProposedChange]) {
+    let mut access = tables.stack_access().clone();
+    for change in changes {
+        let ProposedChange::StackRevision(ObjectWrite::Remove { id, .. }) = change else { continue };
+        let Some(revision) = tables.stack_revisions.get(*id) else { continue };
+        if !revision.is_of_operator || access.earlier_images.len() < EARLIER_IMAGES_MAX {
+            access.earlier_images.extend(claimed_images(revision).map(|name| (revision.stack.clone(), name)));
+        }
+    }
+    set_access(tables, access);
 }
 
 fn adopt(access: &mut StackAccess, data: &LocalData) {

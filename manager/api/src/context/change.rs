@@ -8,12 +8,13 @@
 //! are computed again from a confirmed state.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use control::boundary::StackView;
 use model::object::AccessRole;
 use model::object::project_blobs::{BlobDigest, blobs_of_config};
 use model::object::stack_access::StackScope;
-use store::{ProposedChange, Rejection, Tables};
+use store::{ObjectWrite, ProposedChange, Rejection, Tables};
 
 use crate::access::caller::ApiCaller;
 use crate::access::proposal::{Proposer, admit};
@@ -46,6 +47,11 @@ pub(crate) async fn change<T>(
             StackScope::Cluster => compute_changes(tables)?,
             stacks => compute_changes(&StackView::new(tables, role, stacks).tables_for_writing())?,
         };
+        for change in &mut changes {
+            if let ProposedChange::Cluster(ObjectWrite::Update { value, .. }) = change {
+                Arc::make_mut(value).changed_by_client_at = control.now();
+            }
+        }
         admit(&proposer, tables, &mut changes)?;
         Ok::<_, ApiError>((changes, result))
     };

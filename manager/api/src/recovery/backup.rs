@@ -7,8 +7,8 @@ use std::io::{self, Read, Seek};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use control::cluster_backups::ClusterBackupOutcome;
 use control::cluster_backups::images::{BuiltImage, built_images, file_name, has_expired, stored_images};
+use control::cluster_backups::{ClusterBackupOutcome, lasting_services};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::{Method, Response};
@@ -85,6 +85,7 @@ impl BackupManager<'_> {
         let images = backup.write_images(&stored).await;
         let incomplete = backup.write_state().await?;
         outcome.has_state = true;
+        outcome.services = lasting_services(&tables).count() as u64;
         info!(backup = %backup.name, "cluster backed up");
         images?;
         ensure!(incomplete.is_empty(), "it lacks the large project files of {}", incomplete.join(", "));

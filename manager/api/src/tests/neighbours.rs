@@ -41,6 +41,8 @@ async fn only_admins_reserve_the_name_of_an_image_outside_of_their_stack() {
             (Operator, CREATE, plain("blog_first"), ""),
             (role, "POST swarm/x/stacks/blog", blog, ""),
             (Operator, CREATE, service("shop_web", json!({"Image": "acme/store"})), error),
+            (Admin, "DELETE swarm/x/stacks/blog", Value::Null, ""),
+            (Operator, CREATE, service("shop_other", json!({"Image": "acme/store"})), error),
         ];
         expect(&fixture, steps).await;
     }

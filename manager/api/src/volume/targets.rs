@@ -156,6 +156,7 @@ fn cluster_backups(key: Sensitive, schedule: &str) -> Result<ClusterBackups, Api
         key,
         schedule: schedule.into(),
         last_at: None,
+        services: 0,
         failure: None,
         unused_images: Default::default(),
     })

@@ -16,7 +16,7 @@ use model::object::sandbox::TaskSandbox;
 use model::object::stack_access::{METADATA_SERVER, SharedKind, is_name_in_stack};
 use model::object::{LocalData, Service, ServiceSpec};
 
-pub use self::references::{ObjectReference, image_references};
+pub use self::references::{ObjectReference, claimed_images, image_references};
 pub use self::view::StackView;
 use store::Tables;
 

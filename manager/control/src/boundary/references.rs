@@ -180,19 +180,25 @@ pub fn image_references(
         let is_short_id =
             name == "sha256" || (!image.is_empty() && image.bytes().all(|byte| byte.is_ascii_hexdigit()));
         let mut foreign = tables.stack_revisions.iter().filter(|revision| !is_own(&revision.stack));
-        if is_short_id || foreign.any(|revision| has_built(revision, &name)) {
+        let mut earlier = tables.stack_access().earlier_images.iter();
+        let is_foreign = foreign.any(|revision| claimed_images(revision).any(|built| built == name))
+            || earlier.any(|(stack, built)| *built == name && !is_own(stack));
+        if is_short_id || is_foreign {
             found.push(ObjectReference::of_cluster(SharedKind::Image, name));
         }
     }
     found
 }
 
-fn has_built(revision: &StackRevision, name: &str) -> bool {
+/// Returns the names of the built images of a revision that other stacks may not use.
+pub fn claimed_images(revision: &StackRevision) -> impl Iterator<Item = String> {
     // An operator's build only claims image names that begin with the stack name, so that it cannot take a name such as
     // `nginx` from all other stacks.
-    let may_claim = !revision.is_of_operator
-        || name.strip_prefix(&revision.stack).is_some_and(|rest| rest.starts_with(['_', '-']));
-    may_claim && revision.release.built_images.iter().any(|built| repository(built) == name)
+    let may_claim = |name: &String| {
+        !revision.is_of_operator
+            || name.strip_prefix(&revision.stack).is_some_and(|rest| rest.starts_with(['_', '-']))
+    };
+    revision.release.built_images.iter().map(|built| repository(built)).filter(may_claim)
 }
 
 /// Returns the name of an image as the engine lists it, without its tag and digest.

@@ -1,11 +1,12 @@
 //! Which images belong to a backup of the cluster, and when a target no longer needs them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::identity::token::to_hex;
 use model::object::backup_name::{BackupContent, BackupName};
 use model::object::image::{ImageContent, digest_of};
+use model::object::service::{Service, ServiceSpecVersion};
 use model::time::Timestamp;
 use store::Tables;
 
@@ -20,7 +21,9 @@ pub struct BuiltImage<'a> {
 
 /// Returns the images by the digests of their configurations.
 pub fn built_images(tables: &Tables) -> BTreeMap<String, BuiltImage<'_>> {
-    let tasks = tables.services.iter().filter(|service| !service.removed).map(|service| &service.spec().task);
+    let services = tables.services.iter().filter(|service| !service.removed);
+    let tasks =
+        services.flat_map(|service| needed_versions(tables, service)).map(|version| &version.spec.task);
     let built = tasks.filter_map(|task| {
         let content =
             task.image_content.filter(|content| digest_of(&task.image_reference()) == Some(content.id()))?;
@@ -28,6 +31,19 @@ pub fn built_images(tables: &Tables) -> BTreeMap<String, BuiltImage<'_>> {
         Some((to_hex(&content.config), BuiltImage { name, content }))
     });
     built.collect()
+}
+
+/// During a rollout and after a failed deployment, tasks run an earlier spec, and a rollback returns to one.
+fn needed_versions<'a>(
+    tables: &Tables,
+    service: &'a Service,
+) -> impl Iterator<Item = &'a ServiceSpecVersion> {
+    let tasks = tables.tasks_of_service(service.id).filter(|task| task.should_run());
+    let mut numbers: BTreeSet<u64> = tasks.map(|task| task.spec).chain([service.current.number]).collect();
+    numbers.extend(
+        service.last_working_version().filter(|_| !service.current.worked).map(|version| version.number),
+    );
+    numbers.into_iter().filter_map(|number| service.version_at(number))
 }
 
 /// Returns the name for the file of an image. It contains the size, so that a listing reveals a truncated file.

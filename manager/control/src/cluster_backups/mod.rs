@@ -13,13 +13,14 @@ mod tests;
 pub(crate) mod topic;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::foreign_text;
-use model::object::Cluster;
 use model::object::backup_target::ClusterBackups;
 use model::object::schedule::CronSchedule;
 use model::object::volume_job::JobFailure;
+use model::object::{Cluster, Service};
 use model::time::Timestamp;
 use store::{ObjectWrite, ProposedChange, Tables};
 
@@ -34,6 +35,8 @@ pub struct ClusterBackupOutcome {
     pub began_at: Timestamp,
     /// `true` if the target has received the state, even if images or project files are missing.
     pub has_state: bool,
+    /// Number of the `lasting_services` in this state.
+    pub services: u64,
     /// The new value of `ClusterBackups::unused_images`, if the backup has got that far.
     pub unused_images: Option<BTreeMap<String, Timestamp>>,
     pub error: Option<String>,
@@ -53,22 +56,30 @@ fn due_at(tables: &Tables, backups: &ClusterBackups) -> Option<Timestamp> {
     let Some(last_at) = backups.last_at else { return Some(Timestamp::default()) };
     let scheduled =
         backups.schedule.parse::<CronSchedule>().ok().and_then(|schedule| schedule.next_after(last_at));
-    let changed = change_times(tables).filter(|at| *at > last_at).min();
+    let has_removal = (lasting_services(tables).count() as u64) < backups.services;
+    let changed =
+        if has_removal { Some(last_at) } else { change_times(tables).filter(|at| *at > last_at).min() };
     scheduled.into_iter().chain(changed.map(|at| at.plus(CHANGE_DELAY))).min()
 }
 
-/// Returns the times of the changes without which a restore would start another application, or miss its data.
+/// Returns the times of the changes without which a restore would start another application, miss its data, or give back
+/// revoked rights.
 fn change_times(tables: &Tables) -> impl Iterator<Item = Timestamp> {
+    let settings = tables.cluster().map(|cluster| cluster.changed_by_client_at);
     let revisions = tables.stack_revisions.iter().map(|revision| revision.meta.created_at);
     let payloads = tables.payloads.iter().map(|payload| payload.meta.updated_at);
     let copies =
         tables.volume_copies.iter().filter(|copy| !copy.is_outdated).map(|copy| copy.meta.created_at);
-    // One-off jobs and automatic scaling are ignored, because they would cause backups all the time.
-    let services =
-        tables.services.iter().filter(|service| service.job.is_none() || service.schedule.is_some());
-    let specs = services
-        .map(|service| if service.scaling.is_some() { service.meta.created_at } else { service.current.at });
-    revisions.chain(payloads).chain(copies).chain(specs)
+    let specs = lasting_services(tables).map(|service| service.current.at);
+    revisions.chain(payloads).chain(copies).chain(specs).chain(settings)
+}
+
+/// Omits one-off jobs, because they would cause backups all the time.
+pub fn lasting_services(tables: &Tables) -> impl Iterator<Item = &Arc<Service>> {
+    tables
+        .services
+        .iter()
+        .filter(|service| !service.removed && (service.job.is_none() || service.schedule.is_some()))
 }
 
 /// Returns the change that records a backup, or `None` if it is already recorded or the target was removed.
@@ -78,6 +89,7 @@ fn record(tables: &Tables, target: &str, outcome: &ClusterBackupOutcome) -> Opti
     let backups = cluster.backup_targets.get_mut(target)?.cluster.as_mut()?;
     if outcome.has_state {
         backups.last_at = Some(outcome.began_at);
+        backups.services = outcome.services;
     }
     if let Some(unused) = &outcome.unused_images {
         backups.unused_images.clone_from(unused);

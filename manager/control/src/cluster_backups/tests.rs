@@ -5,8 +5,11 @@ use std::sync::Arc;
 use model::object::backup_name::BackupName;
 use model::object::backup_target::{BackupLocation, BackupTarget, S3Location};
 use model::object::container::Mount;
+use model::object::image::{ImageContent, format_digest};
 use model::object::sensitive::Sensitive;
-use model::object::{LocalData, NodeId, Service, ServiceId, ServiceSpec, VolumeCopy, VolumeCopyId};
+use model::object::{
+    LocalData, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, VolumeCopy, VolumeCopyId,
+};
 
 use super::*;
 use crate::problems::testing::{NOW, TestView, ago};
@@ -25,6 +28,7 @@ fn cluster() -> TestView {
         key: secret(),
         schedule: "@hourly".into(),
         last_at: None,
+        services: 0,
         failure: None,
         unused_images: BTreeMap::new(),
     };
@@ -38,6 +42,7 @@ fn end_backup(view: &mut TestView, began_at: Timestamp, error: Option<&str>) {
     let outcome = ClusterBackupOutcome {
         began_at,
         has_state: error.is_none(),
+        services: lasting_services(&view.tables).count() as u64,
         unused_images: None,
         error: error.map(Into::into),
     };
@@ -68,12 +73,23 @@ fn backup_is_due_at_first_after_a_deployment_on_its_schedule_and_after_a_failure
     assert_eq!(seconds_left(&view), Some(0));
     end_backup(&mut view, NOW, None);
     assert_eq!(seconds_left(&view), Some(3_600));
+    view.cluster(|cluster| cluster.changed_by_client_at = NOW.plus(Duration::from_secs(20)));
+    assert_eq!(seconds_left(&view), Some(80));
     add_database(&mut view, &["data"], NOW.plus(Duration::from_secs(10)));
     assert_eq!(seconds_left(&view), Some(70));
     end_backup(&mut view, NOW.plus(Duration::from_secs(70)), Some("no route"));
     assert_eq!(seconds_left(&view), Some(370));
     view.cluster(|cluster| cluster.restoring_from = Some("default".into()));
     assert_eq!(seconds_left(&view), None);
+}
+
+#[test]
+fn backup_is_due_after_the_removal_of_a_service() {
+    let mut view = cluster();
+    add_database(&mut view, &[], ago(60));
+    end_backup(&mut view, NOW, None);
+    view.tables.set::<Service>(ServiceId(1), None);
+    assert_eq!(next_due(&view.tables).unwrap().1, NOW.plus(CHANGE_DELAY));
 }
 
 #[test]
@@ -120,6 +136,26 @@ fn restored_cluster_succeeds_its_origin_unless_the_old_machines_continue() {
         let found: Vec<u64> = plan::newest_states(&stored).iter().map(|(name, _)| name.history).collect();
         assert_eq!(found, expected);
     }
+}
+
+#[test]
+fn backup_contains_the_image_of_an_earlier_spec_while_it_runs() {
+    let mut view = cluster();
+    let mut service = view.add_members("s", &[]);
+    for byte in [1, 2] {
+        let content = ImageContent { config: [byte; 32], manifest: None, unpacked_bytes: 0 };
+        let mut spec = ServiceSpec::clone(service.spec());
+        spec.task.container.image = format!("web:latest@{}", format_digest(&content.id()));
+        spec.task.image_content = Some(content);
+        match byte {
+            1 => service.current.spec = Arc::new(spec),
+            _ => service.replace_spec(Arc::new(spec), NOW),
+        }
+    }
+    view.tables.set(service.id, Some(Arc::new(service)));
+    assert_eq!(images::built_images(&view.tables).len(), 2);
+    view.tables.set::<Task>(TaskId(1), None);
+    assert_eq!(images::built_images(&view.tables).len(), 1);
 }
 
 #[test]

@@ -53,7 +53,9 @@ impl Topic for ClusterBackupControl {
             | AppliedChange::Payload { .. }
             | AppliedChange::VolumeCopy { before: None, .. } => self.request_check(),
             AppliedChange::Service { before, after: Some(after) }
-                if before.as_ref().is_none_or(|before| before.current.at != after.current.at) =>
+                if before.as_ref().is_none_or(|before| {
+                    (before.current.at, before.removed) != (after.current.at, after.removed)
+                }) =>
             {
                 self.request_check();
             }

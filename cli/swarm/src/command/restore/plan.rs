@@ -11,6 +11,7 @@ pub(super) fn describe(plan: &ClusterRestorePlan) -> Vec<String> {
     let mut lines = vec![
         format!("The cluster returns to its state of {} ({}).", ago(&plan.created_at), plan.backup),
         format!("Services: {}", plan.services.join(", ")),
+        "Certificates and tokens that were revoked later are valid again. Check `swarm client-cert ls` afterwards.".into(),
     ];
     for volume in plan.volumes.iter().filter(|volume| !volume.backup.is_empty()) {
         lines.push(format!(
