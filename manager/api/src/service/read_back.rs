@@ -47,7 +47,10 @@ fn keep_omitted_of_update(
         let current = current.clone().unwrap_or_default();
         omit(&mut config.failure_action, &current.failure_action, FailureAction::Pause);
         omit(&mut config.monitor, &current.monitor, UPDATE_MONITOR_DEFAULT);
-        omit(&mut config.order, &current.order, order);
+        // `stop-first` may be the user's choice. Without it, a later port or route would let two versions overlap.
+        if order == UpdateOrder::StartFirst {
+            omit(&mut config.order, &current.order, order);
+        }
     }
     if is_inserted {
         omit(next, current, UpdateConfig::when_absent());
@@ -90,11 +93,13 @@ mod tests {
     }
 
     #[test]
-    fn another_order_is_a_setting() {
+    fn stop_first_is_always_a_setting() {
         let update =
             Some(UpdateConfig { order: Some(UpdateOrder::StopFirst), ..UpdateConfig::when_absent() });
-        let mut next = ServiceSpec { update: update.clone(), ..ServiceSpec::default() };
-        keep_omitted(&mut next, &ServiceSpec::default(), ORDER);
-        assert_eq!(next.update, update);
+        for selected in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
+            let mut next = ServiceSpec { update: update.clone(), ..ServiceSpec::default() };
+            keep_omitted(&mut next, &ServiceSpec::default(), selected);
+            assert_eq!(next.update, update);
+        }
     }
 }
