@@ -177,6 +177,7 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
             }
             if !is_from_swarm {
                 let order = OrderReason::without_setting(tables, &service).order();
+                read_back::keep_extensions(Arc::make_mut(spec), service.spec());
                 read_back::keep_omitted(Arc::make_mut(spec), service.spec(), order);
             }
             let task = &mut Arc::make_mut(spec).task;

@@ -37,6 +37,34 @@ pub(super) fn keep_omitted(next: &mut ServiceSpec, current: &ServiceSpec, order:
     keep_omitted_of_update(&mut next.rollback, &current.rollback, order);
 }
 
+/// Restores the settings that Docker's API lacks. Its clients drop them from a spec that they read and write back.
+pub(super) fn keep_extensions(next: &mut ServiceSpec, current: &ServiceSpec) {
+    let (task, before) = (&mut next.task, &current.task);
+    if task.container.extra == Default::default() {
+        task.container.extra.clone_from(&before.container.extra);
+    }
+    for file in task.container.secrets.iter_mut().chain(&mut task.container.configs) {
+        let mut files = before.container.secrets.iter().chain(&before.container.configs);
+        let same = files.find(|old| (&old.id, &old.target) == (&file.id, &file.target));
+        file.refresh = file.refresh.take().or_else(|| same?.refresh.clone());
+    }
+    // Only the newest clients know these two settings, which have no meaning without a limit.
+    if task.resources.limits.memory_bytes > 0 {
+        task.resources.swap_bytes = task.resources.swap_bytes.or(before.resources.swap_bytes);
+        task.resources.memory_swappiness =
+            task.resources.memory_swappiness.or(before.resources.memory_swappiness);
+    }
+    if let (Some(restart), Some(before)) = (&mut task.restart, &before.restart) {
+        restart.delay_max = restart.delay_max.or(before.delay_max);
+    }
+    for (config, before) in [(&mut next.update, &current.update), (&mut next.rollback, &current.rollback)] {
+        if let (Some(config), Some(before)) = (config, before) {
+            config.progress_deadline = config.progress_deadline.or(before.progress_deadline);
+            config.healthy_min = config.healthy_min.or(before.healthy_min);
+        }
+    }
+}
+
 fn keep_omitted_of_update(
     next: &mut Option<UpdateConfig>,
     current: &Option<UpdateConfig>,
@@ -90,6 +118,25 @@ mod tests {
             keep_omitted(&mut written, &stored, ORDER);
             assert_eq!(written, stored, "{spec} {with_defaults}");
         }
+    }
+
+    #[test]
+    fn settings_that_docker_lacks_survive_its_clients() {
+        let convert = |spec| service_spec_from_api(serde_json::from_value(spec).unwrap()).unwrap();
+        let stored = convert(json!({
+            "TaskTemplate": {
+                "ContainerSpec": {"ShmSize": 9, "PreStop": ["sleep"]},
+                "Resources": {"Limits": {"MemoryBytes": 9}, "SwapBytes": 9},
+                "RestartPolicy": {"MaxDelay": 9},
+            },
+            "UpdateConfig": {"MinHealthy": 9},
+        }));
+        let mut written = convert(json!({
+            "TaskTemplate": {"ContainerSpec": {}, "Resources": {"Limits": {"MemoryBytes": 9}}, "RestartPolicy": {}},
+            "UpdateConfig": {},
+        }));
+        keep_extensions(&mut written, &stored);
+        assert_eq!(written, stored);
     }
 
     #[test]
