@@ -32,6 +32,17 @@ pub fn newest<'a>(
     if (is_member || tables.is_lost(copy.node) || copy.backups.restored_from.is_some())
         && let Some(own) = newest_own(tables, copy, candidates.iter().copied())
     {
+        // The user may want the later data of the origin, such as after the rehearsal of a move to this cluster.
+        let origin = copy.backups.restored_from.as_ref().and_then(|origin| BackupName::parse(&origin.backup));
+        let of_origin =
+            candidates.iter().filter(|other| origin.iter().any(|origin| origin.history == other.history));
+        if let Some(later) =
+            of_origin.max().filter(|later| later.time > own.time && !tables.is_lost(copy.node))
+        {
+            bail!(
+                "its data comes from {own}, but {later} is newer. Add the name of the backup to the command"
+            );
+        }
         return Ok(own);
     }
     let newest = candidates.iter().copied().max().context("the target has no backup of it")?;

@@ -49,6 +49,9 @@ fn lost_copy_stays_current_until_its_restore_is_complete() {
     assert!(restored.is_used_by("db", 1) && restored.history() != data(&view).history());
     let stored = [name("data/20261101T03", 1), name("data/20261102T03", 9)];
     assert_eq!(restore::newest(&view.tables, restored, stored.iter()).unwrap(), &stored[0]);
+    let continued = [name("data/20261101T03", 1), name("data/20261102T03", 1)];
+    let refused = restore::newest(&view.tables, restored, continued.iter()).unwrap_err();
+    assert!(refused.to_string().contains(&format!("{} is newer", continued[1])), "{refused}");
     // The old task must not continue if its node returns, although `log` is still there.
     assert_eq!(crate::placement::bound_data(&view.tables, view.tables.tasks.get(TaskId(1)).unwrap()), None);
 
