@@ -1,5 +1,6 @@
 //! Whether a job is safe. The rules are checked before each step, because services and nodes change during a job.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
@@ -8,7 +9,8 @@ use model::object::data_stamp::DataFault;
 use model::object::service::RuntimeKind;
 use model::object::volume::{is_volume_name, local_data};
 use model::object::volume_job::VolumeJobKind;
-use model::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, VolumeCopy};
+use model::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, Task, VolumeCopy};
+use model::policy::slot_order::SlotOrder;
 use store::Tables;
 
 use super::group::{CopyUser, group, moving_slots, tasks_using};
@@ -163,6 +165,24 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> anyho
     }
 }
 
+/// Like an update, a move only stops a ready member of a quorum while all other members are ready.
+fn check_other_members(tables: &Tables, user: &CopyUser<'_>) -> anyhow::Result<()> {
+    let slot_of = |task: &Arc<Task>| task.slot.number();
+    let tasks = || tables.tasks_of_service(user.service.id).filter(|task| task.should_run());
+    let ready: BTreeSet<u64> = tasks().filter(|task| tables.is_working(task)).map(slot_of).collect();
+    if SlotOrder::of(user.spec).is_some()
+        && ready.contains(&user.slot)
+        && let Some(other) = tasks().map(slot_of).find(|slot| !ready.contains(slot))
+    {
+        bail!(
+            "{} must keep running while {}.{other} is not ready. Try again when it is",
+            user.name(),
+            user.spec.name
+        );
+    }
+    Ok(())
+}
+
 /// Checks that the slot can start on another node with all of its data.
 fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> anyhow::Result<()> {
     let service = &user.spec.name;
@@ -173,6 +193,7 @@ fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> anyhow:
             bail!("{service} is using the volume, and tasks of jobs and global services cannot move");
         }
     }
+    check_other_members(tables, user)?;
     let mut mounts = user.spec.task.container.mounts.iter();
     if let Some(mount) = mounts.find(|mount| mount.kind == MountKind::Volume && mount.source.is_empty()) {
         let path = &mount.target;

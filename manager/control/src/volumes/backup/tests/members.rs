@@ -1,7 +1,10 @@
 //! Tests of the backups and restores of a service with a primary task.
 
+use model::object::volume_job::VolumeJobKind;
+
 use super::*;
 use crate::volumes::members::{backup_history, check_selection, leading_copy, prepare_release};
+use crate::volumes::steps::{JobRequest, start};
 
 const LABELS: [(&str, &str); 4] = [
     ("swarm.primary.cmd", "check"),
@@ -151,6 +154,25 @@ fn release_without_a_primary_needs_a_confirmation_and_can_be_undone() {
         assert_eq!(
             result.map(|()| problems.first().map(|problem| problem.command.line.as_str())),
             expected,
+            "{roles}"
+        );
+    }
+}
+
+#[test]
+fn move_only_stops_a_ready_member_while_the_others_are_ready() {
+    for (roles, is_refused) in [("Pss", false), ("Ps-", true), ("-P-", false)] {
+        let view = database(roles);
+        let request = JobRequest {
+            id: job_id(1),
+            copy: copy(&view, 1),
+            kind: VolumeJobKind::Move,
+            target: Some(NodeId(4)),
+        };
+        let refusal = start(&view.tables, request, NOW).err().map(|error| error.to_string());
+        assert_eq!(
+            refusal.map(|text| text.contains("db.3 is not ready")),
+            is_refused.then_some(true),
             "{roles}"
         );
     }
