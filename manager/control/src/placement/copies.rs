@@ -98,9 +98,7 @@ impl<'a> CopySearch<'a> {
         if sorted.nodes.is_empty() && self.joins_others {
             // If the copy of the first slot was deleted, the lowest one belongs to another replica.
             let is_taken = |copy: &KnownCopy<'_>| {
-                copy.users
-                    .iter()
-                    .any(|(name, slot)| *name == own.0 && self.is_exclusive && self.has_task(*slot))
+                copy.users.iter().any(|(name, slot)| *name == own.0 && self.excludes(*slot, may_be_lost))
             };
             let is_first = |copy: &KnownCopy<'_>| {
                 !copy.is_outdated && Some(copy.lowest_slot()) == lowest && !is_taken(copy)
@@ -159,11 +157,11 @@ impl<'a> CopySearch<'a> {
     /// Returns `true` if the slot must not use the copy of this slot of its service. A cache of a removed slot is free,
     /// and so is the copy of an earlier global service with the same name, whose slot is 0.
     fn excludes(&self, other: u64, may_be_lost: bool) -> bool {
-        self.is_exclusive && other != 0 && other != self.slot && (!may_be_lost || self.has_task(other))
-    }
-
-    fn has_task(&self, slot: u64) -> bool {
-        self.tables.tasks_of_slot(self.service.id, TaskSlot::Number(slot)).any(|task| task.should_run())
+        let exists = || {
+            let mut tasks = self.tables.tasks_of_slot(self.service.id, TaskSlot::Number(other));
+            tasks.any(|task| task.should_run())
+        };
+        self.is_exclusive && other != 0 && other != self.slot && (!may_be_lost || exists())
     }
 
     fn known_copies(
@@ -248,7 +246,7 @@ fn is_in_use(tables: &Tables, node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use model::object::VolumeCopyId;
+    use model::object::{Task, TaskId, VolumeCopyId};
 
     use super::*;
     use crate::problems::testing::TestView;
@@ -258,6 +256,8 @@ mod tests {
         let mut view = TestView::new(3, 1);
         let service = view.add_members("-ss", &[]);
         view.tables.set::<VolumeCopy>(VolumeCopyId(1), None);
+        // The copy of a slot without a task still belongs to this slot.
+        view.tables.set::<Task>(TaskId(2), None);
         let search = CopySearch {
             tables: &view.tables,
             service: &service,
