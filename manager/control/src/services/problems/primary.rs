@@ -63,7 +63,8 @@ pub(super) fn cause(tables: &Tables, service: &Service, now: Timestamp) -> Optio
             let summary = format!("Several tasks pass the check for the primary task: {}", claims.join(", "));
             let effect =
                 "Connections go to the task that has taken the role last. Writes to the others can be lost.";
-            Some(found("several-primaries", ProblemSeverity::Error, summary, effect))
+            let cause = found("several-primaries", ProblemSeverity::Error, summary, effect);
+            Some(ServiceCause { needs_action: is_lasting, ..cause })
         }
     }
 }
@@ -90,7 +91,7 @@ mod tests {
             ("sss", &[],        Some(("no-primary", true, true))),
             ("ss-", &[],        Some(("no-primary", true, false))),
             ("Pss", &[(1, 5)],  Some(("no-primary", false, false))),
-            ("PPs", &[],        Some(("several-primaries", true, false))),
+            ("PPs", &[],        Some(("several-primaries", true, true))),
             ("PPs", &[(1, 5)],  None),
             ("PPs", &[(1, 60)], Some(("no-redundancy", true, false))),
             ("Ps-", &[],        Some(("no-redundancy", true, false))),
