@@ -47,7 +47,11 @@ pub fn parse(text: &str, environment: &Variables, variables: &mut Variables) -> 
                 line += quoted[..end].matches('\n').count();
                 let rest = &quoted[end..];
                 at = rest.find('\n').map_or(text.len(), |next| text.len() - rest.len() + next + 1);
-                if quote == '"' { unescape(&quoted[..end]) } else { quoted[..end].replace('$', "$$") }
+                if quote == '"' {
+                    unescape(&quoted[..end])
+                } else {
+                    quoted[..end].replace('$', "$$").replace("\\'", "'")
+                }
             }
             _ if value.starts_with('#') => String::new(),
             _ => value.split(" #").next().unwrap_or(value).trim_end().to_owned(),
@@ -82,7 +86,7 @@ fn closing_quote(text: &str, quote: char) -> Option<usize> {
         if character == quote && !is_escaped {
             return Some(at);
         }
-        is_escaped = character == '\\' && !is_escaped && quote == '"';
+        is_escaped = character == '\\' && !is_escaped;
     }
     None
 }

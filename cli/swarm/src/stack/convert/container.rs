@@ -66,12 +66,20 @@ pub fn command(service: StackValue<'_>, key: &str) -> Vec<String> {
 pub fn variables(service: StackValue<'_>) -> Vec<String> {
     let variables = service.get("environment").and_then(YamlNode::as_map).into_iter().flatten();
     let variable = |(name, value): (&String, &YamlNode)| match value.as_text() {
-        Some(value) => format!("{name}={value}"),
+        Some(value) => format!("{name}={}", escape_foreign_template(value)),
         None => name.clone(),
     };
     let mut variables: Vec<String> = variables.map(variable).collect();
     variables.sort();
     variables
+}
+
+/// Compose passes `{{` to the program, which often has templates of its own. Values with the fields or the literals of Swarm's
+/// templates stay templates.
+fn escape_foreign_template(value: &str) -> String {
+    let is_own =
+        [".Service.", ".Node.", ".Task.", "{{\"", "{{ \"", "{{`"].iter().any(|part| value.contains(part));
+    if is_own { value.into() } else { value.replace("{{", r#"{{"{{"}}"#) }
 }
 
 fn health_check(check: StackValue<'_>) -> Option<HealthCheck> {
@@ -143,4 +151,17 @@ fn devices(service: StackValue<'_>) -> Vec<Device> {
         Some(option.to_device())
     };
     service.checked_items("devices", &["source", "target", "permissions"]).filter_map(device).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_templates_of_other_programs_are_escaped() {
+        assert_eq!(escape_foreign_template("(uid={{name}})"), r#"(uid={{"{{"}}name}})"#);
+        for value in ["plain", "db-{{.Task.Slot}}", r#"{{index .Service.Labels "a"}}"#, r#"{{"{{"}}name}}"#] {
+            assert_eq!(escape_foreign_template(value), value);
+        }
+    }
 }
