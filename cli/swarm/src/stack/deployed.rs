@@ -18,6 +18,8 @@ pub struct DeployedStack {
     pub services: Vec<ServiceSpec>,
     /// Names of the volumes and paths of the folders with data. They outlive the stack.
     pub data: BTreeSet<String>,
+    /// Paths of the folders on the nodes in which tasks of this stack have data.
+    pub folders: BTreeSet<String>,
 }
 
 impl DeployedStack {
@@ -89,6 +91,19 @@ impl DeployedStack {
             (self.data.contains(&path.source), MountChoice::Host),
         ];
         traces.into_iter().find(|(exists, _)| *exists).map(|(_, choice)| choice)
+    }
+
+    /// Returns a folder with data of the stack that seems to be this path in another copy of the project, but that none of `paths`
+    /// mounts. Without its service, nothing proves that both are the same.
+    pub fn forgotten_folder(&self, path: &ProjectPath, paths: &[ProjectPath]) -> Option<&str> {
+        let name = Path::new(&path.source).file_name()?;
+        let end = path.shown.strip_prefix("./").map_or(Path::new(name), Path::new);
+        let is_mounted = |folder: &str| {
+            paths.iter().any(|other| self.host_source(other).unwrap_or(&other.source) == folder)
+        };
+        let is_undecided = path.is_in_project() && path.labelled.is_none() && self.choice(path).is_none();
+        let mut folders = self.folders.iter().map(String::as_str).filter(|_| is_undecided);
+        folders.find(|folder| Path::new(folder).ends_with(end) && !is_mounted(folder))
     }
 
     fn project_mounts(&self, path: &ProjectPath) -> impl Iterator<Item = &Mount> {

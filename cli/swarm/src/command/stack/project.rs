@@ -47,6 +47,16 @@ pub async fn add_files(
         Some(client) => deployed_stack(client, stack).await?,
         None => DeployedStack::default(),
     };
+    for path in &paths {
+        if let Some(folder) = deployed.forgotten_folder(path, &paths) {
+            let advice = format!(
+                "would start without the data that the stack has in {folder} on a node. Mount this absolute path instead. To \
+                 start without this data, set {}",
+                path.label(MountChoice::Data)
+            );
+            project.error(path, &advice);
+        }
+    }
     let mut chosen = Vec::new();
     let mut files = LocalFiles::new(project.folder())?;
     for path in paths {
@@ -196,7 +206,12 @@ fn describe(deployed: &DeployedStack, ChosenPath { path, choice, .. }: &ChosenPa
 async fn deployed_stack(client: &ApiClient, stack: &str) -> anyhow::Result<DeployedStack> {
     let services: Vec<Service> = client.get(&with_filters("/services", &[member_filter(stack)])).await?;
     let copies: Vec<VolumeCopySummary> = client.get("/swarm/x/volumes").await?;
+    let prefix = format!("{stack}_");
+    let is_own_folder = |copy: &&VolumeCopySummary| {
+        copy.kind == "folder" && !copy.outdated && copy.used_by.iter().any(|user| user.starts_with(&prefix))
+    };
     Ok(DeployedStack {
+        folders: copies.iter().filter(is_own_folder).map(|copy| copy.name.clone()).collect(),
         services: services.into_iter().map(|service| service.spec).collect(),
         data: copies.into_iter().map(|copy| copy.name).collect(),
     })

@@ -39,7 +39,7 @@ fn deployed(folder: &str, choice: MountChoice) -> DeployedStack {
         }
         Host => {}
     }
-    DeployedStack { services: vec![request.services.remove(0).spec], data: BTreeSet::new() }
+    DeployedStack { services: vec![request.services.remove(0).spec], ..DeployedStack::default() }
 }
 
 #[test]
@@ -85,6 +85,22 @@ fn only_a_label_changes_an_earlier_choice() {
     {
         let removed = DeployedStack { data: [data].into(), ..DeployedStack::default() };
         assert_eq!(path("").choice(&removed, Folder), Some(expected), "the data outlives the stack");
+    }
+}
+
+#[test]
+fn data_in_another_copy_of_the_project_is_not_forgotten() {
+    #[rustfmt::skip]
+    let cases = [ // folder with data, label, is forgotten
+        ("/other/a",  "",        true),
+        ("/other/a",  "/x=data", false),
+        ("/other/ba", "",        false),
+        ("/p/a",      "",        false),
+    ];
+    for (folder, label, expected) in cases {
+        let paths = convert("/p", "./a:/x", label).1;
+        let removed = DeployedStack { folders: [folder.into()].into(), ..DeployedStack::default() };
+        assert_eq!(removed.forgotten_folder(&paths[0], &paths).is_some(), expected, "{folder} {label}");
     }
 }
 

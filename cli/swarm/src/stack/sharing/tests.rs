@@ -1,6 +1,6 @@
 //! Tests of paths that several services mount. The project is `/p/q`, and the services are `s0`, `s1` and so on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use model::engine_api::service::ServiceSpec;
@@ -61,7 +61,7 @@ fn deploy(
         }
     }
     let services = request.services.into_iter().map(|service| service.spec).collect();
-    Ok(DeployedStack { services, data: BTreeSet::new() })
+    Ok(DeployedStack { services, ..DeployedStack::default() })
 }
 
 fn mark_as_files(request: &mut StackDeployRequest, path: &ProjectPath) {
@@ -142,7 +142,7 @@ fn later_deployments_keep_the_data_or_are_refused() {
     for (first, second, expected) in cases {
         let running = deploy(first, LocalContent::Missing, &DeployedStack::default()).unwrap();
         let data = running.volumes().into_iter().map(Into::into).collect();
-        let removed = DeployedStack { services: Vec::new(), data };
+        let removed = DeployedStack { data, ..DeployedStack::default() };
         for deployed in [running, removed] {
             check(deploy(second, LocalContent::Missing, &deployed), expected);
         }
