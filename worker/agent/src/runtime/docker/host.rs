@@ -14,7 +14,7 @@ use model::object::ports::PortConfig;
 use model::object::resources::Requirements;
 
 use super::container::{some_list, some_text};
-use super::mounts::mounts;
+use super::mounts::{mounts, tmpfs_options};
 use super::{names, sandbox};
 use crate::runtime::files::FileMount;
 use crate::runtime::{RunError, TaskSetup, dns_config};
@@ -32,7 +32,9 @@ pub fn host(
     let extra = &spec.extra;
     let mode = network_mode(setup)?;
     let dns = dns_config::container_dns(spec.dns.as_ref(), resolver);
+    let tmpfs = spec.mounts.iter().filter_map(|mount| Some((mount.target.clone(), tmpfs_options(mount)?)));
     let mut config = HostConfig {
+        tmpfs: some_map(&tmpfs.collect()),
         port_bindings: (mode != HOST_NETWORK)
             .then(|| bindings(&setup.ports))
             .filter(|ports| !ports.is_empty()),

@@ -14,10 +14,30 @@ use super::names;
 use crate::runtime::RunError;
 use crate::runtime::files::FileMount;
 
+const TMPFS_FLAGS: [&str; 8] = ["exec", "noexec", "rw", "ro", "nosuid", "nodev", "noatime", "relatime"];
+
 /// Returns the mounts of a spec, followed by the mounts of its secrets and configs. The engine labels the named volumes
 /// that it creates with the ID of the node.
 pub fn mounts(mounts: &[Mount], files: &[FileMount], node: NodeId) -> Result<Vec<EngineMount>, RunError> {
-    mounts.iter().map(|spec| mount(spec, node)).chain(files.iter().map(|file| Ok(file_mount(file)))).collect()
+    let mounts = mounts.iter().filter(|mount| tmpfs_options(mount).is_none());
+    mounts.map(|spec| mount(spec, node)).chain(files.iter().map(|file| Ok(file_mount(file)))).collect()
+}
+
+/// Returns the options of a tmpfs for the older setting `Tmpfs`, if it needs them there. In a mount, engines ignore or reject
+/// most options. That setting also accepts dangerous flags, such as `bind`, so only known options get there.
+pub fn tmpfs_options(mount: &Mount) -> Option<String> {
+    let tmpfs =
+        mount.tmpfs.as_ref().filter(|tmpfs| mount.kind == MountKind::Tmpfs && !tmpfs.options.is_empty())?;
+    let is_known = |option: &Vec<String>| match &option[..] {
+        [flag] => TMPFS_FLAGS.contains(&flag.as_str()),
+        [name, value] => ["uid", "gid", "nr_inodes"].contains(&name.as_str()) && value.parse::<u32>().is_ok(),
+        _ => false,
+    };
+    let mut options: Vec<String> = tmpfs.options.iter().map(|option| option.join("=")).collect();
+    options.extend((tmpfs.size_bytes > 0).then(|| format!("size={}", tmpfs.size_bytes)));
+    options.extend((tmpfs.mode > 0).then(|| format!("mode={:o}", tmpfs.mode)));
+    options.extend(mount.read_only.then(|| "ro".into()));
+    tmpfs.options.iter().all(is_known).then(|| options.join(","))
 }
 
 /// Returns the mount for a secret or config. Unlike with the older `Binds` setting, the engine returns an error if the
@@ -100,5 +120,28 @@ fn tmpfs(options: &TmpfsOptions) -> MountTmpfsOptions {
         size_bytes: (options.size_bytes > 0).then_some(options.size_bytes),
         mode: (options.mode > 0).then(|| options.mode.into()),
         options: (!options.options.is_empty()).then(|| options.options.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_known_options_of_a_tmpfs_use_the_older_setting() {
+        #[rustfmt::skip]
+        let cases: [(&[&str], _); 4] = [
+            (&["exec", "uid=1000"], Some("exec,uid=1000,mode=700")),
+            (&[],                   None),
+            (&["exec", "bind"],     None),
+            (&["uid=0,bind"],       None),
+        ];
+        for (options, expected) in cases {
+            let options = options.iter().map(|option| option.split('=').map(Into::into).collect()).collect();
+            let tmpfs = Some(TmpfsOptions { size_bytes: 0, mode: 0o700, options });
+            let mount = Mount { kind: MountKind::Tmpfs, tmpfs, ..Mount::default() };
+            assert_eq!(tmpfs_options(&mount).as_deref(), expected);
+            assert_eq!(mounts(&[mount], &[], NodeId(1)).unwrap().is_empty(), expected.is_some());
+        }
     }
 }
