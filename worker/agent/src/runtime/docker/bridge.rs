@@ -9,12 +9,13 @@
 //! its name.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 
 use bollard::models::{NetworkCreateRequest, NetworkInspect};
 use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX, ENGINE_SURVEY_PERIOD};
 use model::object::NodeId;
+use nix::sys::socket::{getsockopt, sockopt};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
@@ -31,6 +32,8 @@ use crate::runtime::RunError;
 const INTERFACE: &str = "com.docker.network.bridge.name";
 /// Engine option that controls whether the containers of a network can reach each other directly.
 const DIRECT: &str = "com.docker.network.bridge.enable_icc";
+const MTU: &str = "com.docker.network.driver.mtu";
+const MTU_DEFAULT: i32 = 1_500;
 
 pub struct NodeNetwork {
     engine: Arc<EngineClient>,
@@ -145,10 +148,11 @@ impl NodeNetwork {
 
     async fn make(&self) -> Result<(), EngineCallError> {
         let options = [(INTERFACE, interface(self.node)), (DIRECT, "false".into())];
+        let mtu = small_mtu().map(|mtu| (MTU, mtu.to_string()));
         let request = NetworkCreateRequest {
             name: self.name(),
             driver: Some("bridge".into()),
-            options: Some(options.map(|(name, value)| (name.into(), value)).into()),
+            options: Some(options.into_iter().chain(mtu).map(|(name, value)| (name.into(), value)).collect()),
             labels: Some(names::node_labels(self.node)),
             ..NetworkCreateRequest::default()
         };
@@ -246,6 +250,14 @@ impl NodeNetwork {
         };
         RunError::from(error).describe(what)
     }
+}
+
+/// Returns the MTU of the default route if it is smaller than usual, as in some clouds and VPNs. Otherwise, containers ask servers
+/// for packets that do not fit, and their downloads hang.
+fn small_mtu() -> Option<i32> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect((Ipv4Addr::new(203, 0, 113, 1), 9)).ok()?; // only selects the route, and sends nothing
+    getsockopt(&socket, sockopt::IpMtu).ok().filter(|mtu| *mtu < MTU_DEFAULT)
 }
 
 async fn add_alias_route(Bridge { interface, .. }: &Bridge) {
