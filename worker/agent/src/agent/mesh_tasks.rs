@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use model::limits::LOOK_TIME_MAX;
+use model::object::lifecycle::RestartCondition;
 use model::object::ports::PublishMode;
 use model::object::service::RuntimeKind;
 use model::object::{TaskId, TaskState};
@@ -77,7 +78,12 @@ fn local_task(table: &TaskTable, task: TaskId) -> Option<LocalTask> {
     let is_ready = status.state == TaskState::Running && status.ready;
     let is_stopping = order.must_end() || entry.stopping.is_some();
     let container = (order.spec.task.runtime == RuntimeKind::Container).then_some(task);
-    let client = DnsClient { container, is_starting: !is_ready && !is_stopping, ..dns_client(&order.spec) };
+    // A task that is meant to end can be the one that initializes a starting server.
+    let restart = order.spec.task.restart.as_ref();
+    let ends = order.assigned.job_iteration.is_some()
+        || restart.is_some_and(|restart| restart.condition() != RestartCondition::Any);
+    let client =
+        DnsClient { container, is_starting: (!is_ready || ends) && !is_stopping, ..dns_client(&order.spec) };
     if status.state.is_final() || (!has_started && client.networks.is_empty()) {
         return None;
     }
