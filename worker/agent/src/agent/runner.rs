@@ -9,6 +9,7 @@
 mod data;
 mod end;
 mod engine;
+mod first_health;
 mod group;
 mod health;
 mod last_output;
@@ -83,6 +84,8 @@ pub struct TaskRunner {
     /// Time at which this runner has observed for the first time that the task is running.
     running_since: Instant,
     health: Option<ProbedHealth>,
+    /// `true` if the task is known to be healthy, even if its runtime has not checked it yet.
+    has_passed_first_check: bool,
     restarts: LocalRestarts,
     /// For a member: the local restarts of its main task before its own start.
     main_restarts: Option<u32>,
@@ -115,6 +118,7 @@ impl TaskRunner {
             are_files_current: false,
             are_files_deleted: false,
             health: ProbedHealth::of(&order, status.state),
+            has_passed_first_check: status.ready,
             desired_updates: orders,
             desired: order,
             status,
@@ -255,6 +259,7 @@ impl TaskRunner {
             missing_payload: missing,
             refresh_due: !self.are_files_current && missing.is_none() && has_refreshing_files(container),
             has_ready_check: self.ready_check().is_some(),
+            has_passed_first_check: self.has_passed_first_check,
             probed_health: self.health.as_ref().map(|health| &health.current),
         }
     }

@@ -265,6 +265,11 @@ pub trait TaskRuntime: Send + Sync + 'static {
         Box::pin(std::future::pending())
     }
 
+    /// Returns `true` if the runtime only runs the first health check of a task after a whole interval.
+    fn delays_first_health_check(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+
     /// Returns the name by which `lease::guard` finds the processes of a prepared task.
     fn process_group(&self, task: TaskId) -> BoxFuture<'_, Result<String, RunError>> {
         Box::pin(std::future::ready(Ok(task.to_string())))

@@ -49,6 +49,8 @@ pub struct StepInput<'a> {
     pub has_ready_check: bool,
     /// Result of the health check over HTTP or TCP, which the runtime does not know. `None` without such a check.
     pub probed_health: Option<&'a TaskHealth>,
+    /// `true` if the agent has run the health check before the runtime, and it has passed.
+    pub has_passed_first_check: bool,
 }
 
 /// Why this node is stopping a task.
@@ -238,7 +240,11 @@ fn running(
     if let Some(stopping) = facts.stopping {
         return stop(facts, stopping.clone());
     }
-    let health = facts.probed_health.filter(|_| *health == TaskHealth::Unchecked).unwrap_or(health);
+    let health = match health {
+        TaskHealth::Unchecked => facts.probed_health.unwrap_or(health),
+        TaskHealth::Starting if facts.has_passed_first_check => &TaskHealth::Healthy,
+        _ => health,
+    };
     let known = |state| {
         facts.status.state >= state
             && facts.status.container.as_deref() == Some(container)

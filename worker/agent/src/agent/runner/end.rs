@@ -115,6 +115,7 @@ impl TaskRunner {
         self.pre_stop_done = false;
         self.main_restarts = None;
         self.health = ProbedHealth::of(&self.desired, TaskState::Starting);
+        self.has_passed_first_check = false;
         self.running_since = Instant::now();
         let setup = self.with_addresses(&setup).map_or(setup, Into::into);
         let restart = with_timeout(START_TIME_MAX, "restart", runtime.restart(&setup));

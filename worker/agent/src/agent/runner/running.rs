@@ -31,6 +31,7 @@ impl TaskRunner {
         self.restarts.record_running(self.shared.clock.monotonic());
         let mut listening = std::pin::pin!(self.wait_for_listener());
         let mut checked = self.wait_for_health();
+        let mut first_checked = self.wait_for_first_health();
         let mut role = self.wait_for_other_role();
         let mut routed = self.wait_for_route_check();
         let known = self.shared.with_entry(self.task, |entry| entry.addresses.clone());
@@ -52,6 +53,10 @@ impl TaskRunner {
                     if let Some(health) = &mut self.health {
                         health.current = current;
                     }
+                    return;
+                }
+                () = &mut first_checked => {
+                    self.has_passed_first_check = true;
                     return;
                 }
                 is_primary = &mut role => return self.set_role(is_primary),

@@ -92,7 +92,8 @@ fn environment(setup: &TaskSetup) -> Vec<String> {
 
 /// Converts a health check. If the spec does not set an interval for the start, Docker would wait for one interval until
 /// the first check, so that an update waits, too. The engine therefore checks often at first. Failures during the first
-/// interval do not count, so that tasks do not become unhealthy earlier. Engines before version 25 ignore the setting.
+/// interval do not count, so that tasks do not become unhealthy earlier. Engines before version 25 ignore the setting,
+/// so the agent runs their first checks.
 fn health(check: &HealthCheck) -> HealthConfig {
     let mut check = check.clone();
     if check.start_interval.is_zero()

@@ -432,6 +432,14 @@ impl TaskRuntime for DockerRuntime {
         Box::pin(self.other_containers.wait_for_change(&self.containers.engine, seen))
     }
 
+    fn delays_first_health_check(&self) -> BoxFuture<'_, bool> {
+        // Version 25 has added `StartInterval`.
+        let first = bollard::ClientVersion { major_version: 1, minor_version: 44 };
+        Box::pin(async move {
+            self.containers.engine.client().await.is_ok_and(|client| client.client_version() < first)
+        })
+    }
+
     fn process_group(&self, task: TaskId) -> BoxFuture<'_, Result<String, RunError>> {
         Box::pin(async move {
             if !nix::unistd::geteuid().is_root() {

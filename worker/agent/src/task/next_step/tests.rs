@@ -38,6 +38,7 @@ fn facts<'a>(desired: TaskState, status: &'a TaskStatus, seen: Option<&'a Observ
         refresh_due: false,
         has_ready_check: false,
         probed_health: None,
+        has_passed_first_check: false,
     }
 }
 
@@ -325,6 +326,7 @@ proptest! {
             desired, is_unassigned: leaving, status: &status, observed: seen.as_ref(), stopping: stopping.as_ref(), needs_drain: drain, needs_pre_stop: pre_stop,
             refusal, no_runtime, lacks_credentials: incomplete, missing_payload: missing.as_ref(), refresh_due, has_ready_check,
             probed_health: None,
+            has_passed_first_check: false,
         };
         if let TaskStep::Report(change) = next_step(&facts) {
             prop_assert!(state.advance(change.state).is_ok(), "{state} to {}", change.state);
