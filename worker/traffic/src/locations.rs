@@ -57,6 +57,11 @@ impl TaskLocations {
             .retain(|task, known| *task == owner || !known.location.addresses.addresses.contains(&address));
     }
 
+    /// Returns `false` after the task has ended, or another task has got the address.
+    pub fn has_address(&self, task: TaskId, address: IpAddr) -> bool {
+        self.lock().get(&task).is_some_and(|known| known.location.addresses.addresses.contains(&address))
+    }
+
     pub fn doubt(&self, task: TaskId) {
         self.lock().entry(task).and_modify(|known| known.is_doubtful = true);
     }

@@ -16,7 +16,7 @@ use system::frame::{MessageError, read_frame, write_frame};
 use system::permits::{PermitPool, PoolPermit};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 use transport::TransportStream;
 
@@ -211,8 +211,8 @@ async fn serve_flow(
     }
 }
 
-/// Forwards datagrams between a stream and a task on this node, until both sides are silent, or until the task is about
-/// to stop and the flow is quiet. The next datagram of the client then reaches another task.
+/// Forwards datagrams between a stream and a task on this node, until both sides are silent, the task has ended, or it
+/// is about to stop and the flow is quiet. The next datagram of the client then reaches another task.
 pub(crate) async fn forward_datagrams(
     stream: TransportStream,
     task: TaskSocket,
@@ -221,8 +221,13 @@ pub(crate) async fn forward_datagrams(
 ) -> io::Result<()> {
     let TransportStream { mut send, mut recv } = stream;
     let TaskSocket { socket, port, owners, addresses } = task;
+    // The next container at this address can belong to another network.
+    let has_left = || !owners.has_address(port.task, port.address.ip());
     let up = async {
         while let Some(datagram) = read_frame(&mut recv, MESH_DATAGRAM_BYTES_MAX).await.map_err(other)? {
+            if has_left() {
+                break;
+            }
             flow.record(false, datagram.len());
             // Another program can have taken the port since the last datagram.
             if owners.check(port).await.is_ok() {
@@ -234,6 +239,9 @@ pub(crate) async fn forward_datagrams(
     let down = async {
         loop {
             let (datagram, from) = receive_response(&socket).await?;
+            if has_left() {
+                return Ok(());
+            }
             // Accept responses from all addresses of the task. A program that listens on all addresses can receive a
             // datagram at one address and respond from another.
             if from.port() == port.address.port() && addresses.contains(&from.ip()) {
@@ -244,7 +252,9 @@ pub(crate) async fn forward_datagrams(
     };
     let drained = async {
         let Some(pass) = &pass else { return std::future::pending().await };
-        flow.wait_until_quiet(pass.closed().await.ends).await;
+        let ends = pass.closed().await.ends;
+        // A flow without responses never becomes quiet.
+        let _ = timeout_at(ends, flow.wait_until_quiet(ends)).await;
     };
     tokio::select! {
         result = up => result,
@@ -300,6 +310,44 @@ mod tests {
     use super::super::gate::TaskGates;
     use super::super::orders::TaskLocation;
     use super::*;
+    use crate::task_port::TaskAddresses;
+
+    fn only(address: SocketAddr) -> TaskAddresses {
+        TaskAddresses { addresses: vec![address.ip()], ..TaskAddresses::default() }
+    }
+
+    #[tokio::test]
+    async fn flow_without_responses_ends_with_its_task() {
+        for is_planned in [false, true] {
+            let server = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+            let address = server.local_addr().unwrap();
+            let (owners, gates) = (TaskLocations::new(Default::default()), TaskGates::default());
+            owners.set(TaskId(1), TaskLocation { addresses: only(address), ..TaskLocation::default() });
+            let task = TaskSocket {
+                socket: UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap(),
+                port: TaskPort { task: TaskId(1), protocol: PortProtocol::Udp, address, host_process: None },
+                owners: owners.clone(),
+                addresses: vec![address.ip()],
+            };
+            let (mut client, far) = tokio::io::duplex(1 << 16);
+            let script = async {
+                write_frame(&mut client, b"first").await.unwrap();
+                server.recv_from(&mut [0; 16]).await.unwrap();
+                if is_planned {
+                    gates.close(TaskId(1), Duration::from_millis(50), true);
+                } else {
+                    owners.reassign(address.ip(), TaskId(2));
+                    write_frame(&mut client, b"not for the next owner").await.unwrap();
+                }
+            };
+            let progress = Progress::new();
+            let flow = ConnectionActivity::new(MeshAccess::Published, &progress, None);
+            let forward = forward_datagrams(into_stream(far), task, &flow, gates.enter(TaskId(1)));
+            let (ended, ()) = tokio::join!(tokio::time::timeout(MESH_UDP_IDLE_MAX / 2, forward), script);
+            ended.expect("the flow ends before it is idle").unwrap();
+            assert!(server.into_std().unwrap().recv_from(&mut [0; 16]).is_err());
+        }
+    }
 
     #[tokio::test]
     async fn datagrams_end_when_another_program_takes_the_port() {
@@ -316,7 +364,7 @@ mod tests {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, server.local_addr().unwrap().port()));
         let owners = TaskLocations::new(Default::default());
         let sockets = [nix::sys::stat::fstat(&server).unwrap().st_ino].into();
-        owners.set(TaskId(1), TaskLocation { sockets, ..TaskLocation::default() });
+        owners.set(TaskId(1), TaskLocation { sockets, addresses: only(address) });
         let task = TaskSocket {
             socket: UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap(),
             port: TaskPort { task: TaskId(1), protocol: PortProtocol::Udp, address, host_process: Some(1) },
