@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::limits::MESH_ACCEPT_PAUSE;
 use model::object::TaskId;
@@ -32,6 +33,9 @@ use super::shares::ResourceShare;
 use super::splice::StreamHalf;
 use super::{OpenListener, TrafficState, control, http, links_in, proxy, resolver, udp};
 use crate::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
+
+/// The kernel forgets the redirect of a half-closed connection after 60 seconds without a packet.
+const REDIRECT_KEEPALIVE: Duration = Duration::from_secs(25);
 
 /// Starts to serve a listener with the files that the daemon has sent.
 pub fn start(inner: &Arc<TrafficState>, id: ListenerId, files: Vec<OwnedFd>) -> io::Result<OpenListener> {
@@ -89,6 +93,11 @@ fn serve_socket(
         let socket = UdpSocket::from_std(socket.into())?;
         tasks.spawn_until_stopped(async move { udp::listen(&inner, socket, inlet).await });
     } else {
+        if matches!(inlet, ListenerKind::Redirected(_)) {
+            // Accepted connections inherit both settings.
+            rustix::net::sockopt::set_tcp_keepidle(&socket, REDIRECT_KEEPALIVE)?;
+            rustix::net::sockopt::set_socket_keepalive(&socket, true)?;
+        }
         let listener = TcpListener::from_std(socket.into())?;
         tasks.spawn_until_stopped(async move { accept(&inner, listener, inlet).await });
     }
