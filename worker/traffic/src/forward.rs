@@ -9,11 +9,14 @@ use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::timeout;
 
 use super::activity::ConnectionActivity;
 use super::gate::GatePass;
@@ -28,6 +31,10 @@ const MESH_BUFFER_BYTES: usize = 64 << 10;
 const MESH_LARGE_READ_BYTES: usize = 16 << 10;
 /// How long a connection with time limits can be idle before it is reset.
 const MESH_IDLE_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// A server can reject an upload and close the connection without reading it. Its response has then already arrived, and gets
+/// this time to reach the client before the reset.
+pub const EARLY_RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
 /// The two halves of one side of a connection: the client's or the task's.
 pub struct ConnectionSide<R, W> {
@@ -50,9 +57,26 @@ where
     W2: AsyncWrite + StreamHalf + Unpin,
 {
     let both = async {
-        let up = pump(&mut client.recv, &mut task.send, flow, false);
-        let down = pump(&mut task.recv, &mut client.send, flow, true);
-        tokio::try_join!(up, down).map(drop)
+        let up = async {
+            pump(&mut client.recv, &mut task.send, flow, false).await?;
+            task.send.shutdown().await
+        };
+        let has_failed = AtomicBool::new(false);
+        let down = async {
+            pump(&mut task.recv, &mut client.send, flow, true).await?;
+            // The kernel reports a reset only once. If a write has received it, the data seems to have a regular end.
+            if has_failed.load(Ordering::Relaxed) { Ok(()) } else { client.send.shutdown().await }
+        };
+        match select(pin!(up), pin!(down)).await {
+            Either::Left((Err(error), down)) => {
+                has_failed.store(true, Ordering::Relaxed);
+                let _ = timeout(EARLY_RESPONSE_WAIT, down).await;
+                Err(error)
+            }
+            Either::Left((Ok(()), down)) => down.await,
+            Either::Right((Ok(()), up)) => up.await,
+            Either::Right((Err(error), _)) => Err(error),
+        }
     };
     tokio::select! {
         result = both => result,
@@ -75,7 +99,7 @@ async fn hold_pass(flow: &ConnectionActivity<'_>, mut pass: Option<GatePass>) ->
     pending().await
 }
 
-/// Forwards the data of one direction until `from` has no more data, and then also closes this direction of `to`.
+/// Forwards the data of one direction until `from` has no more data.
 async fn pump(
     from: &mut (impl AsyncRead + StreamHalf + Unpin),
     to: &mut (impl AsyncWrite + StreamHalf + Unpin),
@@ -87,12 +111,12 @@ async fn pump(
         let CopiedBytes { count, rest } = poll_fn(|context| copy_available(context, from, to)).await?;
         if count == 0 {
             flow.record_half_close();
-            return to.shutdown().await;
+            return Ok(());
         }
         flow.record(from_task, count);
         if !rest.is_empty() {
             let stalled = |_| io::Error::from(io::ErrorKind::TimedOut);
-            tokio::time::timeout(flow.stall_max(), to.write_all(&rest)).await.map_err(stalled)??;
+            timeout(flow.stall_max(), to.write_all(&rest)).await.map_err(stalled)??;
         }
         full_in_a_row = if count >= MESH_LARGE_READ_BYTES { full_in_a_row + 1 } else { 0 };
         if full_in_a_row == MESH_PIPE_AFTER
@@ -101,7 +125,7 @@ async fn pump(
         {
             pipe.pump(from, socket, flow.stall_max(), |count| flow.record(from_task, count)).await?;
             flow.record_half_close();
-            return to.shutdown().await;
+            return Ok(());
         }
     }
 }
@@ -206,6 +230,17 @@ mod tests {
         };
         let (carried, ()) = tokio::join!(forward_published(&mut near, &mut far), script);
         carried.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn response_of_a_task_that_has_stopped_reading_reaches_the_client() {
+        let ((mut near, mut client), (mut far, mut task)) = (side(), side());
+        say(&mut client, "upload").await;
+        say(&mut task, "too large").await;
+        drop(task);
+        forward_published(&mut near, &mut far).await.unwrap_err();
+        drop(near);
+        assert_eq!(hear(&mut client, 9).await, "too large");
     }
 
     #[tokio::test(start_paused = true)]

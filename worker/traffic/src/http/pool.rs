@@ -18,8 +18,8 @@ use hyper_util::rt::TokioIo;
 use model::object::{ServiceId, TaskId};
 use model::wire::http::HttpRoute;
 use model::wire::mesh::{EndpointState, MeshAccess, RoutedEndpoint};
-use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
-use tokio::time::Instant;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
+use tokio::time::{Instant, timeout};
 
 use super::body::HttpBody;
 use super::request::side;
@@ -27,6 +27,7 @@ use super::server::StreamSpawner;
 use crate::activity::ConnectionActivity;
 use crate::balancer::TaskLoad;
 use crate::connect::TaskConnection;
+use crate::forward::EARLY_RESPONSE_WAIT;
 use crate::shares::ResourceShare;
 use crate::table::MeshTable;
 use crate::{TrafficState, listen};
@@ -106,6 +107,10 @@ impl BorrowedConnection {
             let flow = ConnectionActivity::new(MeshAccess::Route, &share.progress, Some(&tally));
             let result = listen::forward_to_end(&mut far, end, &flow, &share).await;
             has_failed.store(result.is_err(), Ordering::Release);
+            // hyper would discard an early response if the rest of its request could not be written.
+            let _ = far.send.shutdown().await;
+            let _ =
+                timeout(EARLY_RESPONSE_WAIT, tokio::io::copy(&mut far.recv, &mut tokio::io::sink())).await;
         });
         let near = TokioIo::new(near);
         let task = busy.task;
