@@ -19,12 +19,21 @@ is_complete() { [ "$(sql "select sync_state from pg_stat_replication where state
 has_rows() { [ "$(wc -l <confirmed)" -ge "$1" ]; }
 await_rows() { eventually has_rows $(($(wc -l <confirmed) + 50)); }
 
+# Emulated processors miss the default timeouts all the time. These settings do not change when a commit is confirmed.
+extend_timeouts() {
+  sed -i 's/ttl: .*/ttl: 180/; s/loop_wait: .*/loop_wait: 10/; s/retry_timeout: .*/retry_timeout: 80/
+    s/\(wal_sender_timeout\|wal_receiver_timeout\): .*/\1: 60s/' shop/db/patroni.yml
+  sed -i 's/FAILOVER_AFTER: .*/FAILOVER_AFTER: 30\n      ETCD_HEARTBEAT_INTERVAL: 1000\n      ETCD_ELECTION_TIMEOUT: 10000/' \
+    shop/db/compose.yaml
+}
+
 install_machines() {
   build_image
   machines up 3
   mkdir shop
   (cd shop && "$SWARM" stack add postgres)
   use_base_image shop/db/Dockerfile postgres-test
+  extend_timeouts
   # The machines would need minutes to build the image.
   sed -i 's/build: \./image: member\n    ports: ["5432:5432"]/' shop/db/compose.yaml
   echo 'create table rows (key text primary key)' >shop/db/initdb.d/rows.sql
@@ -46,6 +55,8 @@ start_database() {
   export PGPASSWORD PGUSER=postgres PGDATABASE=app PGCONNECT_TIMEOUT=30
   eventually is_complete
   touch confirmed
+  # A writer whose own machine has lost its power would otherwise wait for two hours.
+  machines outside sysctl --quiet net.ipv4.tcp_keepalive_time=20
   for i in 1 2 3; do PGHOST=$NET.$i NODE=vm$i machines outside setsid -f /usr/bin/python3 "$here/writer.py"; done
 }
 
