@@ -4,7 +4,7 @@ use model::engine_api::container::{ContainerSpec, HealthCheck};
 use model::engine_api::service::{Mode, ReplicatedJob, ServiceSpec};
 use model::engine_api::task::{NetworkAttachment, RestartPolicy, TaskSpec};
 use model::object::project::ProjectFolderName;
-use model::policy::access::ACCESS_STACKS_LABEL;
+use model::policy::access::inherited_limits;
 
 use super::{container, new_spec};
 
@@ -25,10 +25,7 @@ pub fn one_off(name: &str) -> ServiceSpec {
 /// network aliases, published ports and labels. Proxies and log collectors also use the labels to find tasks.
 pub fn one_off_like(name: &str, original: &ServiceSpec) -> ServiceSpec {
     let mut spec = one_off(name);
-    // Without this label, the socket of a viewer would show the whole cluster.
-    if let Some(stacks) = original.labels.get(ACCESS_STACKS_LABEL) {
-        spec.labels.insert(ACCESS_STACKS_LABEL.into(), stacks.clone());
-    }
+    spec.labels = inherited_limits(&original.labels.clone().into()).into();
     let networks = original.task_networks().iter().map(|network| NetworkAttachment {
         target: network.target.clone(),
         aliases: Vec::new(),

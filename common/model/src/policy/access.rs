@@ -1,5 +1,6 @@
 //! The labels that give access to something, so that only admins change them.
 
+use super::Labels;
 use super::table::{Label, LabelReader, LabelledObject, not_blank, set};
 use crate::object::node::is_safe_in_shell;
 use crate::object::stack_access::StackScope;
@@ -9,6 +10,12 @@ pub const ACCESS_LABEL: &str = "swarm.access";
 pub const ENTRY_TARGET_LABEL: &str = "swarm.entry.target";
 pub const ACCESS_STACKS_LABEL: &str = "swarm.access.stacks";
 pub const PROMETHEUS_LABEL: &str = "swarm.prometheus";
+
+/// Returns the labels that a one-off copy of a service must keep. Without them, the socket of a viewer would show the whole cluster.
+pub fn inherited_limits(labels: &Labels) -> Labels {
+    let scope = labels.get_key_value(ACCESS_STACKS_LABEL);
+    scope.into_iter().map(|(name, value)| (name.clone(), value.clone())).collect()
+}
 
 pub(super) const LABELS: &[Label] = &[
     Label {

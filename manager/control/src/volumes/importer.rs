@@ -17,7 +17,7 @@ use model::object::service::NetworkAttachment;
 use model::object::volume::names_in_slot;
 use model::object::volume_job::{VolumeJob, VolumeJobKind};
 use model::object::{LocalData, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskSpec, VolumeCopy};
-use model::policy::access::ACCESS_STACKS_LABEL;
+use model::policy::access::inherited_limits;
 use model::policy::backup::RESTORE_COMMAND_LABEL;
 use model::time::Timestamp;
 use model::wire::backups::TaskCommand;
@@ -67,9 +67,7 @@ impl<'a> DumpImport<'a> {
         let task = isolated_task(self.service.spec(), &name, job);
         // The anonymous volumes of a job are removed with its container.
         let mode = ServiceMode::ReplicatedJob { concurrent_max: 1, completions: 1 };
-        // Without this label, the socket of a viewer would show the whole cluster.
-        let scope = self.service.spec().labels.get_key_value(ACCESS_STACKS_LABEL);
-        let labels = scope.into_iter().map(|(name, value)| (name.clone(), value.clone())).collect();
+        let labels = inherited_limits(&self.service.spec().labels);
         let spec = ServiceSpec { name, labels, task, mode, ..ServiceSpec::default() };
         let mut importer = Service::new(id, spec, now);
         // The program of an operator stays in its sandbox.
