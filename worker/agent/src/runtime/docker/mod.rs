@@ -8,7 +8,7 @@
 //!   stacks. `api_sockets`: sockets on which tasks use the API.
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
 //!   `logs`, `frames`: read logs. `log_rotation`: limits their size.
-//! - `importer`: the container in which a dump is restored.
+//! - `importer`: the container in which a dump is restored. `settings`: what the daemon tells the runtime.
 //! - `docker_socket`: the socket that containers get instead of the engine's.
 //! - `attachment`, `connected`: containers of users on cluster networks. `address`: gives containers their cluster addresses.
 //! - `foreign_writers`, `data_runs`: other containers on the data of a task. `interruption`: whether the engine has stopped a
@@ -34,11 +34,11 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use model::backoff::Backoff;
 use model::limits::{ENGINE_RETRY_MAX, ENGINE_RETRY_MIN};
+use model::object::TaskId;
 use model::object::data_stamp::TaskData;
 use model::object::project::ChangedFiles;
 use model::object::service::RuntimeKind;
 use model::object::task::ForeignWriter;
-use model::object::{NodeId, TaskId};
 use model::wire::logs::LogLine;
 use system::shutdown::BackgroundTasks;
 use tokio::sync::watch::Receiver;
@@ -69,6 +69,7 @@ use self::log_rotation::LogRotation;
 pub use self::named_volumes::{EngineVolume, NamedVolumes};
 pub(crate) use self::names::VOLUME_OWNER_LABEL;
 pub use self::progress::{EngineHealth, EngineProgress};
+pub use self::settings::{DockerSettings, PREFER_OFFLINE, prefers_offline};
 use self::watch::KnownContainers;
 use super::files::{FileConsumer, FileMount, TaskFiles};
 use super::steps::DetachedSteps;
@@ -115,48 +116,9 @@ mod names;
 mod progress;
 mod project;
 mod sandbox;
+mod settings;
 mod volumes;
 mod watch;
-
-/// Environment variable that disables image pulls for tasks if it is set to 1, so that only images on the node are
-/// used. Docker uses the same variable.
-pub const PREFER_OFFLINE: &str = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE";
-
-#[derive(Clone, Debug)]
-pub struct DockerSettings {
-    /// Path of the engine's socket.
-    pub socket: PathBuf,
-    /// ID of this node. The runtime only handles containers that are labelled with this ID.
-    pub node: NodeId,
-    /// Use only images that are on the node and never pull any. [`prefers_offline`] reads this setting from the
-    /// environment.
-    pub prefer_offline: bool,
-    /// Store for secrets and configs, which the engine mounts into containers. The engine must see the same folder as
-    /// the daemon.
-    pub files: Arc<TaskFiles>,
-    /// Folder for the project files of tasks. The engine must see the same folder as the daemon.
-    pub projects: PathBuf,
-    /// Registers the addresses of containers with this node's DNS server, and returns the address of this server for
-    /// containers on cluster networks.
-    pub names: Arc<TaskDirectory>,
-    /// The engine must see the same folder with these sockets as the daemon.
-    pub api_sockets: Arc<dyn TaskApiSockets>,
-    /// File that records the ports in host mode that other programs had.
-    pub foreign_ports: PathBuf,
-    /// File that records when tasks have last used their data.
-    pub data_runs: PathBuf,
-    /// File that records which images Swarm has fetched or built. Without it, they are only known until a restart.
-    pub image_records: Option<PathBuf>,
-    /// File that records the containers of `docker network connect`.
-    pub connected_containers: PathBuf,
-    /// The socket that containers get if they mount `docker.sock`. Without it, they get the engine's socket.
-    pub docker_socket: Option<PathBuf>,
-}
-
-/// Returns the value of `DockerSettings::prefer_offline` according to the environment variable [`PREFER_OFFLINE`].
-pub fn prefers_offline() -> bool {
-    std::env::var(PREFER_OFFLINE).is_ok_and(|value| value == "1")
-}
 
 /// Runs tasks as containers. The engine may be unavailable at any time, also when this runtime is created.
 pub struct DockerRuntime {
