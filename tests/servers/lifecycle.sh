@@ -205,7 +205,7 @@ upgrade_with_autolock() {
 power_failure_during_an_upgrade() {
   local node upgrading
   node=$(first_follower)
-  publish "$broken" '[ -e /root/started ] || { touch /root/started; sync; touch /run/started; sleep 50; }; exit 1'
+  publish "$broken" '[ -e /var/lib/started ] || { touch /var/lib/started; sync; touch /run/started; sleep 50; }; exit 1'
   refuses "has returned to version $old" swarm upgrade &
   upgrading=$!
   wait_for_file "$node" /run/started
@@ -213,7 +213,7 @@ power_failure_during_an_upgrade() {
   eventually prints shop visit $((node % 3 + 1))
   machines boot "$node"
   wait $upgrading
-  on "$node" rm /root/started
+  on "$node" rm /var/lib/started
   eventually all_have "$old"
   eventually is_whole
 }
