@@ -221,6 +221,11 @@ async fn create(args: &CreateClientCertArgs, client: &ApiClient) -> anyhow::Resu
         args.role.as_str(),
         issued.expires,
     ));
+    if matches!(args.role, ClientRoleArg::Operator) {
+        note(
+            "The first change of an operator restarts all services of a stack in the sandbox (`swarm help security`).",
+        );
+    }
     if !args.no_files {
         store::write(&certificate_file, &issued.certificate)?;
         store::write(&ca_file, &issued.ca)?;

@@ -64,13 +64,25 @@ fn check_boundaries(
     if let Some(cluster) = after.cluster().filter(|_| after.stack_access() != tables.stack_access()) {
         changes.push(ProposedChange::Cluster(ObjectWrite::update(Cluster::clone(cluster))));
     }
+    let (requested, is_one_off) = (changes.len(), changes.iter().all(is_part_of_one_off));
     sandbox::mark_services(&after, stacks, changes)?;
+    if is_one_off {
+        sandbox::check_no_restart(&changes[requested..])?;
+    }
     changes.iter().for_each(|change| change.preview(&mut after));
     references::check_changes(tables, &after, changes)?;
     changes
         .iter()
         .filter(|_| role < AccessRole::Admin)
         .try_for_each(|change| neighbours::check_change(tables, &after, change))
+}
+
+/// The change of the cluster only records the sandbox.
+fn is_part_of_one_off(change: &ProposedChange) -> bool {
+    match change {
+        ProposedChange::Service(ObjectWrite::Create(service)) => service.job.is_some(),
+        other => matches!(other, ProposedChange::Cluster(_)),
+    }
 }
 
 fn removes_revision(changes: &[ProposedChange]) -> bool {

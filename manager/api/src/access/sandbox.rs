@@ -177,6 +177,20 @@ pub(super) fn mark_services(
     Ok(())
 }
 
+/// Fails if the changes that `mark_services` has added restart a service. Nobody expects this from a one-off task (G16).
+pub(super) fn check_no_restart(added: &[ProposedChange]) -> Result<(), ApiError> {
+    let mut services = added.iter().filter_map(|change| match change {
+        ProposedChange::Service(write) => write.value(),
+        _ => None,
+    });
+    let Some(service) = services.find(|service| service.job.is_none()) else { return Ok(()) };
+    Err(ApiError::conflict(format!(
+        "the first change of an operator restarts all services of a stack in the sandbox. At a suitable time, run `swarm service \
+         update --force {}`, and then repeat the command",
+        service.name()
+    )))
+}
+
 /// Gives the current spec a new number. A rollback by a user keeps its target.
 fn repeat_spec(service: &mut Service, now: Timestamp) {
     let previous = service.previous;

@@ -72,6 +72,19 @@ async fn the_first_update_of_an_operator_is_rolled_back_inside_the_sandbox() {
 }
 
 #[tokio::test]
+async fn a_one_off_task_of_an_operator_restarts_no_service() {
+    let fixture = RoleFixture::new();
+    let database = service("app_db", json!({}));
+    fixture.admin("POST services/create", database.clone()).await;
+    let mut job = service("app_run", json!({}));
+    job["Mode"] = json!({"ReplicatedJob": {}});
+    let refusal = fixture.send(Operator, "POST services/create", &job).await.unwrap_err();
+    assert!(refusal.to_string().contains("swarm service update --force app_db"), "{refusal}");
+    fixture.send(Operator, "POST services/app_db/update", &database).await.unwrap();
+    fixture.send(Operator, "POST services/create", &job).await.unwrap();
+}
+
+#[tokio::test]
 async fn an_operator_leaves_dynamic_ports_to_others() {
     let with_ports = |name| {
         let mut spec = plain(name);
