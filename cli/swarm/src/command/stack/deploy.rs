@@ -11,11 +11,12 @@ use super::code::CodeSelection;
 use super::files::FileFlags;
 use super::git::{self, GitCheckout};
 use super::images::{self, StackImageFlags};
-use super::{confirm, grant, path, project, wait};
+use super::{confirm, grant, path, project, revisions, wait};
 use crate::client::{ApiClient, escape};
 use crate::command::service::flags::wait::WaitFlags;
 use crate::exit::ExitReason;
 use crate::output::note;
+use crate::output::problem::printable;
 use crate::stack::{ConvertedStack, ExternalObjects, ImageBuild};
 
 /// Deploy a new stack or update an existing stack
@@ -176,6 +177,9 @@ pub async fn send_converted(
         grant::apply(&mut request.services, content.grant)?;
         // Read the Git commit before building images, because a user can commit while the build runs.
         let commit = git.as_ref().and_then(GitCheckout::commit);
+        if let Some(git) = &git {
+            warn_if_behind(client, &stack, git).await?;
+        }
         let mut code = select_code(client, &stack, &builds, content, options, &mut request).await?;
         let built = code.apply(&mut request, commit);
         remarks.notes.append(&mut code.notes);
@@ -191,6 +195,25 @@ pub async fn send_converted(
     result.notes.splice(0..0, remarks.notes);
     result.warnings.splice(0..0, remarks.warnings);
     Ok((stack, result))
+}
+
+/// Warns before the build, so that the user can still interrupt a deployment that would undo the release of a colleague.
+async fn warn_if_behind(client: &ApiClient, stack: &str, git: &GitCheckout) -> anyhow::Result<()> {
+    let history = revisions(client, stack).await?;
+    let Some(current) = history.iter().find(|revision| revision.current) else { return Ok(()) };
+    let release = &current.release;
+    if let Some(commit) =
+        release.settings_commit.iter().chain(&release.commit).find(|commit| git.lacks(commit))
+    {
+        note(&printable(&format!(
+            "warning: {} has deployed the commit {:.7} ({}), which this checkout does not contain. To keep its changes, \
+             press Ctrl-C, and run `git pull`",
+            release.person_with(&current.author),
+            commit.hash,
+            commit.title
+        )));
+    }
+    Ok(())
 }
 
 async fn select_code<'a>(

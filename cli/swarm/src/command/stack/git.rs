@@ -41,6 +41,14 @@ impl GitCheckout {
         })
     }
 
+    /// Returns `true` if the commit is not in the history of the checkout. A shallow clone, as in CI, cannot tell.
+    pub fn lacks(&self, commit: &GitCommit) -> bool {
+        let run = |arguments: &[&str]| git(&self.folder, arguments);
+        commit.hash.bytes().all(|digit| digit.is_ascii_hexdigit())
+            && run(&["merge-base", "--is-ancestor", &commit.hash, "HEAD"]).is_err()
+            && run(&["rev-parse", "--is-shallow-repository"]).is_ok_and(|answer| answer.trim() == "false")
+    }
+
     /// Returns `true` for a tracked file, a folder that contains one, and the content of a submodule.
     pub fn tracks(&self, path: &Path) -> bool {
         let next = self.tracked.range(path.to_owned()..).next();
@@ -82,6 +90,25 @@ fn git(folder: &Path, arguments: &[&str]) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn checkout_that_is_behind_lacks_the_newer_commit() {
+        let project = tempfile::tempdir().unwrap();
+        let run = |line: &str| git(project.path(), &Vec::from_iter(line.split(' '))).unwrap();
+        std::fs::write(project.path().join("compose.yaml"), "").unwrap();
+        run("init");
+        run("add .");
+        let checkout = GitCheckout::open(project.path()).unwrap().unwrap();
+        let [old, new] = ["old", "new"].map(|title| {
+            run(&format!(
+                "-c user.name=a -c user.email=a@example.com commit --allow-empty --no-gpg-sign -m {title}"
+            ));
+            checkout.commit().unwrap()
+        });
+        assert!(!checkout.lacks(&old) && !checkout.lacks(&new));
+        run("reset HEAD~");
+        assert!(!checkout.lacks(&old) && checkout.lacks(&new));
+    }
 
     #[test]
     fn unreadable_repository_is_an_error() {
