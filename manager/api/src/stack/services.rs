@@ -283,8 +283,9 @@ fn keep_settings(spec: &mut ServiceSpec, current: &ServiceSpec) {
     let image = &spec.task.container.image;
     let current_image = &current.task.container.image;
     let pinned = current_image.split_once('@').map(|(name, _)| name);
-    let is_same = |name: &str| name == image || name.strip_suffix(":latest") == Some(image);
-    if current.labels.get(STACK_IMAGE_LABEL) == Some(image) && pinned.is_some_and(is_same) {
+    let is_same = |name: &str| name.trim_end_matches(":latest") == image.trim_end_matches(":latest");
+    if current.labels.get(STACK_IMAGE_LABEL).is_some_and(|name| is_same(name)) && pinned.is_some_and(is_same)
+    {
         spec.task.container.image.clone_from(current_image);
         spec.task.image_content = current.task.image_content;
         // Keep the platforms as well. The earlier client got them from the registry together with the digest.

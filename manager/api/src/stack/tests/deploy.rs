@@ -143,6 +143,18 @@ fn settings_that_the_stack_does_not_contain_are_kept() {
 }
 
 #[test]
+fn image_without_a_tag_keeps_its_digest_while_the_registry_is_down() {
+    let mut stack = StackFixture::new();
+    let mut deploy = |image: &str| {
+        let mut web = service("shop_web", "nginx");
+        web["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = image.into();
+        stack.deploy(request("YQ==", &[web])).expect("valid request").changes.len()
+    };
+    deploy(&format!("nginx:latest@sha256:{}", "a".repeat(64)));
+    assert_eq!([deploy("nginx"), deploy("nginx:latest")], [0, 0]);
+}
+
+#[test]
 fn deployments_neither_run_a_scheduled_job_nor_wait_for_it() {
     let mut job = service("shop_dump", "dump:1");
     job["Spec"]["Mode"] = json!({"ReplicatedJob": {}});
