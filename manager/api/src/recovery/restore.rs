@@ -6,7 +6,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::ensure;
-use control::cluster_backups::images::{built_images, stored_images};
+use control::cluster_backups::images::{built_images, previous_images, stored_images};
 use control::cluster_backups::plan;
 use model::engine_api::recovery::{ClusterRestorePlan, ClusterRestoreRequest};
 use model::engine_api::swarm::InitRequest;
@@ -76,6 +76,16 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
                 image.name
             ))
         })?;
+    }
+    for (digest, image) in previous_images(&backup.tables) {
+        let Some(file) = present.get(&*digest) else { continue };
+        if let Err(error) = load_image(context, &backup, file, image.content).await {
+            tracing::warn!(
+                image = image.name,
+                error = format!("{error:#}"),
+                "image for a rollback not loaded"
+            );
+        }
     }
     let restore = RestoreOptions {
         listen_addr: place.listen_addr,

@@ -22,9 +22,18 @@ pub struct BuiltImage<'a> {
 /// Returns the images by the digests of their configurations.
 pub fn built_images(tables: &Tables) -> BTreeMap<String, BuiltImage<'_>> {
     let services = tables.services.iter().filter(|service| !service.removed);
-    let tasks =
-        services.flat_map(|service| needed_versions(tables, service)).map(|version| &version.spec.task);
-    let built = tasks.filter_map(|task| {
+    images_of(services.flat_map(|service| needed_versions(tables, service)))
+}
+
+/// Returns the images to which a rollback returns. A target has them if they were current at an earlier backup.
+pub fn previous_images(tables: &Tables) -> BTreeMap<String, BuiltImage<'_>> {
+    let services = tables.services.iter().filter(|service| !service.removed);
+    images_of(services.filter_map(|service| service.version_at(service.previous?)))
+}
+
+fn images_of<'a>(versions: impl Iterator<Item = &'a ServiceSpecVersion>) -> BTreeMap<String, BuiltImage<'a>> {
+    let built = versions.filter_map(|version| {
+        let task = &version.spec.task;
         let content =
             task.image_content.filter(|content| digest_of(&task.image_reference()) == Some(content.id()))?;
         let name = task.container.image.split('@').next().unwrap_or_default();

@@ -156,6 +156,8 @@ fn backup_contains_the_image_of_an_earlier_spec_while_it_runs() {
     assert_eq!(images::built_images(&view.tables).len(), 2);
     view.tables.set::<Task>(TaskId(1), None);
     assert_eq!(images::built_images(&view.tables).len(), 1);
+    let previous = images::previous_images(&view.tables);
+    assert!(previous.len() == 1 && previous.keys().ne(images::built_images(&view.tables).keys()));
 }
 
 #[test]
