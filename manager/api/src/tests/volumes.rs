@@ -107,6 +107,28 @@ async fn standby_copies_are_recovered_together_and_a_failed_removal_changes_noth
 }
 
 #[tokio::test]
+async fn recovery_keeps_a_volume_that_was_restored_since_its_standby_copy() {
+    let cluster = FakeCluster::new();
+    let nodes = [2, 3, 4]
+        .map(|number| cluster.add(number, NodeRole::Worker, &format!("host-{number}"), NodeState::Ready));
+    for (id, name, node) in [(1, "data", 0), (2, "data", 1), (3, "log", 1), (4, "log", 2)] {
+        let copy = VolumeCopy {
+            is_outdated: node == 1,
+            is_standby: node == 1,
+            copied_at: (node == 1).then_some(Timestamp(1)),
+            ..VolumeCopy::new(VolumeCopyId(id), LocalData::Volume(name.into()), nodes[node])
+        };
+        cluster.apply(vec![ProposedChange::VolumeCopy(ObjectWrite::create(copy))]).unwrap();
+    }
+    cluster.set_node_state(nodes[0], NodeState::Down);
+    cluster.found_data.lock().unwrap().insert(nodes[1], FoundData::Unverifiable);
+    let api = TestApi::new(FakeHost::manager(&cluster));
+    api.post(&format!("{PATH}/recover"), &json!({ "Name": "data", "Node": "host-3" }).to_string()).await;
+    let copies = api.get(PATH).await.json();
+    assert_eq!([0, 1, 2, 3].map(|index| copies[index]["Outdated"] == true), [true, false, true, false]);
+}
+
+#[tokio::test]
 async fn recovery_needs_a_confirmation_unless_a_lease_stops_the_old_task() {
     for (labels, needs_confirmation) in [
         (json!({ "swarm.copy": "5m" }), true),

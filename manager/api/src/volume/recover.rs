@@ -231,6 +231,13 @@ fn copied_together(tables: &Tables, data: &LocalData, node: NodeId) -> Vec<Volum
     let together = tables.volume_copies.iter().filter(|copy| {
         copy.node == node && copy.data != *data && copy.copied_at.is_some() && copy.copied_at == copied_at
     });
+    // A volume that was restored on another node since then has newer data.
+    let is_apart = |other: &VolumeCopy| {
+        !other.is_outdated
+            && !tables.is_lost(other.node)
+            && tables.copy_on(data, other.node).is_none_or(|own| own.is_outdated)
+    };
+    let together = together.filter(|copy| !tables.copies_of(&copy.data).any(|other| is_apart(other)));
     [chosen].into_iter().chain(together.map(|copy| VolumeCopy::clone(copy))).collect()
 }
 
