@@ -167,14 +167,43 @@ pub fn describe_split(tables: &Tables, location: &DataLocation) -> String {
         format!("the {data} is on {}", hostname_of_copy(tables, data, *node))
     };
     let text = format!("{}, but {}", name(first), name(second));
-    match (&second.0, tables.nodes.get(first.1)) {
-        (LocalData::Volume(_), Some(node)) if tables.is_ready(node.id) && tables.is_ready(second.1) => {
-            format!(
-                "{text}. Move it with `swarm volume move {} --to {}`",
-                second.0.name_in_command(),
-                node_reference(tables, node)
-            )
-        }
-        _ => text,
+    // Only volumes can move.
+    let ((data, from), (_, to)) =
+        if matches!(second.0, LocalData::Volume(_)) { (second, first) } else { (first, second) };
+    let can_move = matches!(data, LocalData::Volume(_)) && tables.is_ready(*from) && tables.is_ready(*to);
+    let Some(target) = tables.nodes.get(*to).filter(|_| can_move) else { return text };
+    let (name, node) = (data.name_in_command(), node_reference(tables, target));
+    if tables.copy_on(data, *to).is_some_and(|copy| copy.is_outdated && !copy.is_standby) {
+        return format!(
+            "{text}. If no task has used the {data} since it left {node}, return to the copy there with `swarm volume recover \
+             {name} --node {node}`. Otherwise, delete that copy, and run `swarm volume move {name} --to {node}`"
+        );
+    }
+    format!("{text}. Move the volume with `swarm volume move {name} --to {node}`")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::object::{VolumeCopy, VolumeCopyId};
+
+    use super::*;
+    use crate::problems::testing::TestView;
+
+    #[test]
+    fn volume_is_brought_to_the_folder_of_its_task() {
+        let mut view = TestView::new(1, 1);
+        let volume = LocalData::Volume("data".into());
+        let split = DataLocation::Split {
+            first: (volume.clone(), NodeId(1)),
+            second: (LocalData::Folder("/srv/a".into()), NodeId(2)),
+        };
+        let command =
+            |view: &TestView| describe_split(&view.tables, &split).split('`').nth(1).map(str::to_owned);
+        assert_eq!(command(&view).as_deref(), Some("swarm volume move data --to n2"));
+        let earlier = VolumeCopy { is_outdated: true, ..VolumeCopy::new(VolumeCopyId(1), volume, NodeId(2)) };
+        view.tables.set(earlier.id, Some(Arc::new(earlier)));
+        assert_eq!(command(&view).as_deref(), Some("swarm volume recover data --node n2"));
     }
 }
