@@ -33,11 +33,15 @@ pub enum IneffectiveLabel {
     UnknownTarget { target: String },
     #[error(
         "backups and copies do not contain {path}, because the image declares a volume there: mount the named volume at \
-         this path. The task then waits, and shows the command that copies the data"
+         this path. The task then waits, and shows the commands that copy the data"
     )]
     AnonymousVolume { path: String },
     #[error("the standby copy cannot start the service, because it also needs the folder {path} of its node")]
     NodeFolder { path: String },
+    #[error(
+        "backups and copies do not contain the files that tasks have written to {path} of the project: mount a named volume there"
+    )]
+    ProjectFolder { path: String },
 }
 
 /// Returns the labels of a service, its containers and its volumes that do not protect data as they request.

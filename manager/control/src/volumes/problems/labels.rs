@@ -3,8 +3,10 @@
 use model::engine_api::problem::{Problem, ProblemSeverity};
 use model::object::volume::local_data;
 use model::object::{LocalData, Service};
+use model::policy::backup::BackupPolicy;
 use model::policy::data::{LostDataPolicy, copy_interval, lost_data_policy};
 use model::policy::ineffective::{IneffectiveLabel, ineffective_labels, is_inside_protected_volume};
+use model::policy::stack::project_path;
 use store::Tables;
 
 use crate::problems::ProblemView;
@@ -22,6 +24,10 @@ pub(crate) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
         found.extend(hidden.map(|path| IneffectiveLabel::AnonymousVolume { path: path.clone() }));
         found.extend(
             folders_next_to_standby(view.tables, service).map(|path| IneffectiveLabel::NodeFolder { path }),
+        );
+        found.extend(
+            unprotected_project_folders(view.tables, service)
+                .map(|path| IneffectiveLabel::ProjectFolder { path }),
         );
         let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
         (!texts.is_empty()).then(|| Problem {
@@ -48,6 +54,23 @@ fn folders_next_to_standby(tables: &Tables, service: &Service) -> impl Iterator<
             && tables.copies_of(data).any(|copy| !copy.is_outdated)
     });
     needed.map(|data| data.name().into())
+}
+
+/// Returns the paths of the project to which tasks have written, if the service has backups or standby copies.
+fn unprotected_project_folders<'a>(tables: &'a Tables, service: &'a Service) -> impl Iterator<Item = String> {
+    let spec = service.spec();
+    let is_protected = local_data(&spec.task.container)
+        .iter()
+        .any(|data| copy_interval(spec, data).is_some() || BackupPolicy::of(spec, data).schedule.is_some());
+    let is_changed = move |data: LocalData| {
+        data.is_project()
+            && lost_data_policy(spec, &data) == LostDataPolicy::Wait
+            && tables.copies_of(&data).any(|copy| !copy.is_outdated)
+    };
+    let mounts = spec.task.container.mounts.iter();
+    let changed =
+        mounts.filter(move |mount| is_protected && LocalData::of_mount(mount).is_some_and(is_changed));
+    changed.map(|mount| project_path(mount).unwrap_or(&mount.target).into())
 }
 
 #[cfg(test)]
@@ -103,6 +126,28 @@ mod tests {
         let copy = VolumeCopy::new(VolumeCopyId(1), LocalData::Folder("/srv/wal".into()), NodeId(1));
         view.tables.set(copy.id, Some(Arc::new(copy)));
         assert!(view.summaries(problems)[0].1.contains("also needs the folder /srv/wal"));
+    }
+
+    #[test]
+    fn changed_project_folder_of_a_protected_service_is_reported() {
+        for (label, value, is_reported) in
+            [("swarm.copy", "5m", true), ("swarm.backup", "@daily", true), ("a", "b", false)]
+        {
+            let mut view = TestView::new(1, 0);
+            let labels = [(label.into(), value.into())].into();
+            let mut spec = ServiceSpec { name: "db".into(), labels, ..ServiceSpec::default() };
+            for (kind, source) in [(MountKind::Volume, "data"), (MountKind::Project, "uploads")] {
+                spec.task.container.mounts.push(Mount { kind, source: source.into(), ..Mount::default() });
+            }
+            view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, ago(5)))));
+            let is_found = |view: &TestView| {
+                view.summaries(problems).iter().any(|found| found.1.contains("have written"))
+            };
+            assert!(!is_found(&view));
+            let copy = VolumeCopy::new(VolumeCopyId(1), LocalData::Project("uploads".into()), NodeId(1));
+            view.tables.set(copy.id, Some(Arc::new(copy)));
+            assert_eq!(is_found(&view), is_reported, "{label}");
+        }
     }
 
     #[test]
