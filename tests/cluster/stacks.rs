@@ -3,13 +3,16 @@
 //!
 //! `atomic`: deployments during which the leader is killed, and unchanged stacks. `socket`: tasks that use the API.
 //! `import`: projects of Docker Compose. `project`: bind mounts. `large_files`: project files outside of the Raft log.
-//! `addresses`: fixed addresses.
+//! `addresses`: fixed addresses. `first_start`: init containers, first health checks and the MTU.
+//! `anonymous`: a named volume replaces an anonymous one.
 //!
 //! Not here: which Compose files load (`cli/swarm/src/stack`), and what a deployment changes (`manager/api/src/stack`).
 
 mod addresses;
+mod anonymous;
 mod atomic;
 mod corpus;
+mod first_start;
 mod groups;
 mod import;
 mod large_files;

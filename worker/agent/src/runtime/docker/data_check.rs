@@ -6,9 +6,7 @@
 use model::error_chain::Report;
 use model::object::LocalData;
 use model::object::container::{Mount, MountKind};
-use model::object::data_stamp::{
-    AssignedData, DataFault, DataRequirement, ExpectedData, FoundData, TaskData,
-};
+use model::object::data_stamp::{AssignedData, DataFault, DataRequirement, ExpectedData, TaskData};
 use model::object::task_error::{TaskCause, TaskError};
 
 use super::inspected_data::InspectedData;
@@ -68,13 +66,14 @@ async fn check_anonymous(
             Some(mount) => {
                 let Some(new) = LocalData::of_mount(mount) else { continue };
                 let old = inspect(volumes, &LocalData::Volume(name.clone())).await?;
-                if old.found == FoundData::Unstamped
-                    && inspect(volumes, &new).await?.found == FoundData::Missing
-                {
+                let is_left_behind = inspect(volumes, &new).await?.lacks_content_of(&old).await;
+                if is_left_behind.map_err(|error| failed(&new, &error))? {
+                    // The old task can still write, and the new one would start as soon as the first file has arrived.
                     return Err(unusable(format!(
-                        "the new {new} is empty, but an anonymous volume has the data of {path}. Copy it on {} with `docker \
-                         run --rm -v {name}:/old -v {}:/new busybox cp -a /old/. /new`, or start empty with `swarm volume \
-                         release {}`",
+                        "the {new} lacks the data of {path}, which is in an anonymous volume. First stop the service with \
+                         `swarm service scale {}=0`. Then copy the data on {} with `docker run --rm -v {name}:/old -v {}:/new \
+                         busybox cp -a /old/. /new`, or give it up with `swarm volume release {}`. Then start the service again",
+                        setup.service_name,
                         setup.node_hostname,
                         new.name_in_command(),
                         assigned.data.name_in_command(),

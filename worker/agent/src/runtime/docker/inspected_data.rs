@@ -57,6 +57,20 @@ impl InspectedData {
         Ok(Self { found: blocking(move || stamp::find(&path)).await?, folder: Some(folder) })
     }
 
+    /// Returns `true` if `old` has content, and this data has none of its entries. It need not be empty: a volume that was
+    /// mounted further up contains at least the mount point of `old`.
+    pub async fn lacks_content_of(&self, old: &Self) -> Result<bool, InspectError> {
+        let Some(old) = old.folder.clone().filter(|_| old.found == FoundData::Unstamped) else {
+            return Ok(false);
+        };
+        let Some(own) = self.folder.clone() else { return Ok(self.found == FoundData::Missing) };
+        let compare = move || {
+            let mut entries = std::fs::read_dir(old)?.flatten();
+            Ok(entries.all(|entry| own.join(entry.file_name()).symlink_metadata().is_err()))
+        };
+        Ok(blocking(compare).await?)
+    }
+
     /// Marks accepted data as being in use, and returns its stamp. Returns `None` if the data cannot have a stamp.
     /// Without `slot`, the stamp keeps its slot.
     pub async fn take_into_use(
