@@ -56,6 +56,7 @@ const SEVERAL: &[ClusterShape] = &[Workers, Managers];
 #[rustfmt::skip]
 pub const EVENTS: &[TableEvent] = &[
     event("same-deployment",    ALL,                "deploy",                          Nothing,    &[Planned]),
+    event("docker-client",      &[Single],          "update_with_docker",              Nothing,    &[Planned]),
     event("restarted-daemon",   ALL,                "restart_daemon TERM",             Nothing,    &[Planned]),
     event("killed-daemon",      &[Single, Workers], "restart_daemon KILL",             Nothing,    &[]),
     event("paused-containers",  &[Single],          "pause_containers",                Nothing,    &[]),

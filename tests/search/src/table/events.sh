@@ -265,6 +265,14 @@ deploy_failing_migration() {
   deploy_bad_version at_once repair_migration $(all_nodes)
 }
 
+# Docker's client writes back what it has understood of a service. Only a label changes, so no task may be replaced.
+# It refuses services with another runtime.
+update_with_docker() {
+  for name in $(swarm service ls --format '{{.Name}}' | grep -v 'canary\|blue-green\|process'); do
+    on "$ADMIN" docker --host unix:///run/swarm/swarm.sock service update --detach --label-add seen=yes "$name"
+  done
+}
+
 rotate_secret() {
   echo second >secret
   swarm secret rotate table_key secret

@@ -62,6 +62,8 @@ pub const KINDS: &[ServiceKind] = &[
     kind("secret",      &[VersionIn("/run/secrets/key")], "secrets: [key]", "replicas: 1"),
     kind("socket",      &[],                     "volumes: ['/var/run/docker.sock:/docker.sock']", "replicas: 1, labels: {swarm.docker-socket: engine}"),
     kind("built",       &[VersionIn("/version")],         "build: built", "replicas: 1"),
+    // The program runs its scripts from this folder.
+    kind("settings",    &[],                     "tmpfs: ['/www:exec'], shm_size: 1m", "replicas: 1"),
     // Clients reach the member through the port of its main service.
     kind("group",       &[],                     "", "replicas: 1"),
     kind("member",      &[Unpublished],          "network_mode: 'service:group'", ""),
