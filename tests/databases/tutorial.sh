@@ -4,27 +4,9 @@
 #   tutorial.sh [replicated]    with the argument, the database is that of `swarm stack add postgres`
 set -Eeuo pipefail
 exec </dev/null
-# shellcheck source=tests/servers/disaster.sh
-source "$(dirname "$0")/../servers/disaster.sh"
-# shellcheck source=tests/databases/common.sh
-source "$top/tests/databases/common.sh"
+# shellcheck source=tests/databases/feeds.sh
+source "$(dirname "$0")/feeds.sh"
 kind=${1:-single}
-
-# This replaces the download from a registry.
-provide_postgres() { for i in "$@"; do docker save postgres-test | on "$i" 'docker load --quiet && docker tag postgres-test postgres:17'; done; }
-miniflux() { get --cacert root.pem --resolve "shop.test:443:$NET.$1" --user "admin:$ADMIN_PASSWORD" "https://shop.test/v1/$2" "${@:3}"; }
-
-write_project() {
-  ADMIN_PASSWORD=$(openssl rand -hex 16)
-  printf '%s\n' "DB_PASSWORD=$(openssl rand -hex 16)" "ADMIN_PASSWORD=$ADMIN_PASSWORD" >.env
-  sed -n '/^```yaml/,/^```/{/^```/!p}' "$top/cli/guide/tutorial.md" |
-    sed 's/image: miniflux.*/build: web/; s/feeds.example.com/shop.test/; s/HOSTNAME3/vm3/' >compose.yaml
-  mkdir -p web/files
-  docker run --rm --network none --entrypoint sh postgres-test -c 'tar -ch /usr/bin/miniflux $(ldd /usr/bin/miniflux | grep -o "/[^ ]*")' |
-    tar -x -C web/files
-  printf 'FROM scratch\nCOPY files /\nENV LISTEN_ADDR=0.0.0.0:8080\nCMD ["/usr/bin/miniflux"]\n' >web/Dockerfile
-  volume=feeds_data
-}
 
 replicate_database() {
   sed -i '/^  db:/,$d; s|@db/postgres|@db/app|; s/service_healthy/service_started/' compose.yaml
@@ -45,10 +27,7 @@ prepare() {
 }
 
 application_runs() {
-  create_cluster
-  swarm volume target keygen backup.key
-  with_secret_key volume target create default "${bucket[@]}"
-  (cd feeds && swarm stack deploy --build)
+  deploy_feeds
   eventually miniflux 2 categories --data '{"title": "before the loss"}'
   swarm volume backup "$volume"
   eventually prints ago swarm volume target ls
