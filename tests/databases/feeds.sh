@@ -5,7 +5,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/../servers/disaster.sh"
 # shellcheck source=tests/databases/common.sh
 source "$top/tests/databases/common.sh"
 
-# This replaces the download from a registry.
+# The servers cannot reach a registry, so they get the image from this computer.
 provide_postgres() { for i in "$@"; do docker save postgres-test | on "$i" 'docker load --quiet && docker tag postgres-test postgres:17'; done; }
 miniflux() { get --cacert root.pem --resolve "shop.test:443:$NET.$1" --user "admin:$ADMIN_PASSWORD" "https://shop.test/v1/$2" "${@:3}"; }
 
@@ -19,6 +19,15 @@ write_project() {
     tar -x -C web/files
   printf 'FROM scratch\nCOPY files /\nENV LISTEN_ADDR=0.0.0.0:8080\nCMD ["/usr/bin/miniflux"]\n' >web/Dockerfile
   volume=feeds_data
+}
+
+prepare_feeds() {
+  build_image
+  start_servers
+  provide_postgres 1 2 3
+  mkdir feeds && cd feeds
+  write_project
+  cd ..
 }
 
 deploy_feeds() {

@@ -17,17 +17,13 @@ back_up() { swarm volume backup "$volume"; }
 restart_engine() { on "$1" systemctl restart docker; }
 interrupt() { machines outside sh -c "ip link set port$1 down; sleep 3; ip link set port$1 up"; }
 drain() { swarm node update --availability drain "vm$1" && sleep 20 && swarm node update --availability active "vm$1"; }
-# A restart would hide a leak, so the daemon of the first server keeps running.
-restart_daemon() { on $(($1 == 1 ? 2 : $1)) systemctl restart swarm; }
-reboot() { machines power-off $(($1 == 1 ? 2 : $1)) && machines boot $(($1 == 1 ? 2 : $1)); }
+# A restart would hide a memory leak, so these events hit the second server instead of the first one.
+not_first() { echo $(($1 == 1 ? 2 : $1)); }
+restart_daemon() { on "$(not_first "$1")" systemctl restart swarm; }
+reboot() { machines power-off "$(not_first "$1")" && machines boot "$(not_first "$1")"; }
 
 prepare() {
-  build_image
-  start_servers
-  provide_postgres 1 2 3
-  mkdir feeds && cd feeds
-  write_project
-  cd ..
+  prepare_feeds
   deploy_feeds
   eventually miniflux 2 categories
 }

@@ -9,21 +9,18 @@ source "$(dirname "$0")/feeds.sh"
 kind=${1:-single}
 
 replicate_database() {
+  cd feeds
   sed -i '/^  db:/,$d; s|@db/postgres|@db/app|; s/service_healthy/service_started/' compose.yaml
   swarm stack add postgres
   use_base_image db/Dockerfile postgres:17
   sed -i "s/^DB_PASSWORD=.*/DB_PASSWORD=$(cat db/secrets/password)/" .env
   volume=feeds_db-data
+  cd ..
 }
 
 prepare() {
-  build_image
-  start_servers
-  provide_postgres 1 2 3
-  mkdir feeds && cd feeds
-  write_project
+  prepare_feeds
   [ "$kind" = single ] || replicate_database
-  cd ..
 }
 
 application_runs() {
