@@ -73,34 +73,12 @@ pub async fn request(args: &Args, client: &ApiClient) -> anyhow::Result<CreateRe
     {
         lookups::put_pinned(&mut spec, &pinned);
     }
-    if let Some(service) =
-        original.as_ref().filter(|service| starts_second_server(args, &what, &service.spec))
-    {
-        let text = format!(
-            "without a command, this task would start a second server on the data of {}, which can destroy a database. \
-             Write the command after `--`",
-            service.spec.name
-        );
-        return Err(CommandFailure::usage(text).into());
-    }
     let path = match &original {
         Some(service) => format!("/services/create?registryAuthFrom={}", escape(&service.id)),
         None => "/services/create".to_owned(),
     };
     let may_lack_separator = original.is_some() && what.image.is_some() && what.command.is_empty();
     Ok(CreateRequest { path, spec, registry_auth, may_lack_separator })
-}
-
-/// Returns `true` if the task runs its default program on data to which the running tasks of `original` write.
-fn starts_second_server(args: &Args, what: &WhatToRun<'_>, original: &ServiceSpec) -> bool {
-    let mode = &original.mode;
-    let is_stopped = mode.replicated.as_ref().is_some_and(|mode| mode.replicas == Some(0));
-    let is_server = mode.replicated_job.is_none() && mode.global_job.is_none() && !is_stopped;
-    let mut mounts = original.task_template.container_spec.iter().flat_map(|container| &container.mounts);
-    is_server
-        && what.command.is_empty()
-        && args.container.entrypoint.is_none()
-        && mounts.any(|mount| !mount.read_only && !mount.source.is_empty() && mount.kind != "project")
 }
 
 /// The image and the command that the user has specified.
@@ -261,32 +239,6 @@ mod tests {
         }
         for invalid in [&["--rm"][..], &["-i", "--runtime", "process", "sh"]] {
             assert!(WhatToRun::new(&parse(invalid), None, false).is_err(), "{invalid:?}");
-        }
-    }
-
-    #[test]
-    fn default_program_never_runs_on_the_data_of_a_server() {
-        use serde_json::json;
-        #[rustfmt::skip]
-        let cases: [(&[&str], _, _, _); 6] = [ // command, mode, type of the mount, is refused
-            (&[],           json!({}),                              "volume",  true),
-            (&[],           json!({"Global": {}}),                  "bind",    true),
-            (&["--", "ls"], json!({}),                              "volume",  false),
-            (&[],           json!({}),                              "project", false),
-            (&[],           json!({"Replicated": {"Replicas": 0}}), "volume",  false),
-            (&[],           json!({"ReplicatedJob": {}}),           "volume",  false),
-        ];
-        for (command, mode, kind, is_refused) in cases {
-            let task = json!({"ContainerSpec": {"Mounts": [{"Type": kind, "Source": "a", "Target": "/a"}]}});
-            let original =
-                serde_json::from_value(json!({"Mode": mode, "TaskTemplate": task})).expect("valid spec");
-            let args = parse(&[&["--like", "db"], command].concat());
-            let what = WhatToRun::new(&args, Some(&original), true).expect("valid command");
-            assert_eq!(
-                starts_second_server(&args, &what, &original),
-                is_refused,
-                "{command:?} {mode} {kind}"
-            );
         }
     }
 

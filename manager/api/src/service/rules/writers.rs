@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::object::mount_groups::paths_overlap;
-use model::object::writers::{is_same_server, may_share, written_data};
+use model::object::writers::{is_same_server, may_share, mounted_for_writing, written_data};
 use model::object::{LocalData, Service, ServiceSpec};
 use model::policy::data::WRITERS_LABEL;
 use store::{ObjectWrite, ProposedChange, Tables};
@@ -17,7 +17,36 @@ pub fn check_change(tables: &Tables, change: &ProposedChange) -> Result<(), ApiE
     else {
         return Ok(());
     };
+    if service.spec().mode.is_job() && !service.spec().policy().job.repeats() {
+        return check_one_off(tables, service);
+    }
     check(tables, service.spec(), &added_data(tables, service))
+}
+
+/// A job that runs once may work with the data of a server, but not with the command of this server.
+fn check_one_off(tables: &Tables, job: &Service) -> Result<(), ApiError> {
+    let spec = job.spec();
+    let own = mounted_for_writing(spec, job.id, 1);
+    let has_command_of = |server: &ServiceSpec| {
+        let [job, server] = [&spec.task.container, &server.task.container];
+        job.command == server.command && (job.args.is_empty() || job.args == server.args)
+    };
+    for server in rivals(tables, spec).filter(|server| has_command_of(server.spec())) {
+        if let Some(data) = overlapping(&own, server).find(|data| !may_share(spec, server.spec(), data)) {
+            return Err(ApiError::conflict(format!(
+                "cannot write to the {data}, because this task would start a second server next to {}, which can \
+                 destroy a database. Give the task another command, as in `swarm run --like {0} -- sh`",
+                server.name()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the services that seem to run the same server, possibly on the same node.
+fn rivals<'a>(tables: &'a Tables, spec: &'a ServiceSpec) -> impl Iterator<Item = &'a Service> {
+    let services = tables.services.iter().map(|service| &**service).filter(|service| !service.removed);
+    services.filter(|other| can_meet(spec, other.spec()) && is_same_server(spec, other.spec()))
 }
 
 /// Returns an error if another service runs the same server on some of this data.
@@ -25,8 +54,7 @@ pub fn check(tables: &Tables, spec: &ServiceSpec, added: &BTreeSet<LocalData>) -
     if added.is_empty() {
         return Ok(());
     }
-    let others = tables.services.iter().filter(|other| !other.removed && can_meet(spec, other.spec()));
-    for other in others.filter(|other| is_same_server(spec, other.spec())) {
+    for other in rivals(tables, spec) {
         if let Some(data) = overlapping(added, other).find(|data| !may_share(spec, other.spec(), data)) {
             return Err(ApiError::conflict(format!(
                 "cannot write to the {data}, because {} seems to run the same program and also writes to it. Remove that \
@@ -67,9 +95,9 @@ fn can_meet(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use model::object::ServiceId;
     use model::object::container::Mount;
     use model::object::image::ImageContent;
+    use model::object::{ServiceId, ServiceMode};
     use model::time::Timestamp;
 
     use super::*;
@@ -89,6 +117,30 @@ mod tests {
             ..Mount::default()
         });
         Service::new(ServiceId(id), spec, Timestamp::default())
+    }
+
+    #[test]
+    fn one_off_task_never_runs_the_command_of_a_server_on_its_data() {
+        #[rustfmt::skip]
+        let cases: [(u64, &[&str], &[&str], bool); 5] = [ // replicas and arguments of the server, arguments of the job, is accepted
+            (1, &[],        &[],        false),
+            (1, &["serve"], &[],        false),
+            (1, &["serve"], &["serve"], false),
+            (1, &["serve"], &["ls"],    true),
+            (0, &[],        &[],        true),
+        ];
+        let with = |id, mode, args: &[&str]| {
+            let mut spec = ServiceSpec::clone(service(id, ("db", 0, "/a")).spec());
+            spec.mode = mode;
+            spec.task.container.args = args.iter().map(|word| (*word).to_owned()).collect();
+            Service::new(ServiceId(id), spec, Timestamp::default())
+        };
+        for (replicas, server, job, is_accepted) in cases {
+            let mut tables = Tables::default();
+            tables.set(ServiceId(1), Some(Arc::new(with(1, ServiceMode::Replicated { replicas }, server))));
+            let change = ProposedChange::Service(ObjectWrite::create(with(2, ServiceMode::GlobalJob, job)));
+            assert_eq!(check_change(&tables, &change).is_ok(), is_accepted, "{replicas} {server:?} {job:?}");
+        }
     }
 
     #[test]
