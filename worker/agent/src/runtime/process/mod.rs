@@ -17,6 +17,7 @@
 //!   processes. `live`: watches running tasks.
 //! - `supervisor`, `program`, `command`, `process_tree`, `procfs`: code of the helper processes. It uses neither an
 //!   async runtime nor threads.
+//! - `start_stop`: how the daemon starts and stops a supervisor.
 //! - `access`, `usage`: what clients of the API can do with a running task: run commands (`session`, `terminal`), list its
 //!   processes, measure its resources.
 //! - `log`, `log_stream`: output of tasks. `variables`: secrets in the environment.
@@ -38,6 +39,7 @@ mod program;
 mod session;
 mod setup;
 mod signal;
+mod start_stop;
 mod supervisor;
 mod task_state;
 mod terminal;
@@ -50,22 +52,19 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::{Path, PathBuf};
-use std::process::{ExitCode, Stdio};
+use std::path::PathBuf;
+use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
-use model::limits::{
-    PROCESS_KILL_POLL, PROCESS_KILL_WAIT, PROCESS_START_TIME_MAX, PROCESS_STOP_GRACE, STATE_FILE_BYTES_MAX,
-};
+use model::limits::PROCESS_STOP_GRACE;
 use model::object::TaskId;
 use model::object::service::RuntimeKind;
 use model::object::task_error::TaskError;
 use model::time::Clock;
 use nix::sys::signal::Signal;
 use system::shutdown::BackgroundTasks;
-use tokio::io::AsyncReadExt;
 use traffic::dns::TaskDirectory;
 use traffic::task_port::TaskAddresses;
 
@@ -77,7 +76,6 @@ use self::folder::{ProcessLaunch, TaskFolder};
 use self::live::LiveTask;
 use self::log::follow::LogWatch;
 use self::ports::PortAllocator;
-use self::supervisor::SupervisorResponse;
 use self::task_state::ProcessTaskState;
 use super::files::{FileConsumer, FileOwner, TaskFiles};
 use super::steps::DetachedSteps;
@@ -376,85 +374,6 @@ impl ProcessRuntimeState {
         Ok(())
     }
 
-    async fn start(self: &Arc<Self>, setup: &TaskSetup) -> Result<(), RunError> {
-        let task = setup.task;
-        match self.look(task).await? {
-            ProcessTaskState::Prepared => {}
-            ProcessTaskState::Running(..) | ProcessTaskState::Ended(_) => return Ok(()),
-            ProcessTaskState::Absent => return Err(RunError::Fatal("the task was not prepared".into())),
-        }
-        let folder = self.folder(task);
-        let inner = self.clone();
-        let copy = folder.clone();
-        let launch = blocking(move || {
-            let launch = copy.launch().map_err(task_state::run_error)?;
-            launch.iter().for_each(|launch| inner.attached.announce(task, launch));
-            Ok(launch)
-        })
-        .await?;
-        if let Some(launch) = &launch {
-            self.attached.wait_until_served(launch).await;
-        }
-        let result = match start_supervisor(&self.supervisor, &folder, setup).await {
-            Ok(SupervisorResponse::Started) => Ok(()),
-            Ok(SupervisorResponse::Taken) => self.wait_for_start(task).await,
-            Ok(SupervisorResponse::Forbidden) => {
-                Err(RunError::Fatal("the task was stopped before it started".into()))
-            }
-            Ok(SupervisorResponse::Failed(reason)) => {
-                Err(RunError::Fatal(format!("starting process failed: {reason}").into()))
-            }
-            Ok(SupervisorResponse::Busy(reason)) => {
-                Err(RunError::Temporary(format!("starting process failed: {reason}").into()))
-            }
-            Err(error) => Err(error),
-        };
-        if result.is_err() {
-            self.attached.remove(task);
-        }
-        self.notify(task);
-        result
-    }
-
-    /// Waits for the result of an earlier start attempt, whose caller has stopped waiting.
-    async fn wait_for_start(self: &Arc<Self>, task: TaskId) -> Result<(), RunError> {
-        let looks = PROCESS_START_TIME_MAX.as_millis() / PROCESS_KILL_POLL.as_millis().max(1);
-        for _ in 0..looks {
-            if self.look(task).await? != ProcessTaskState::Prepared {
-                return Ok(());
-            }
-            tokio::time::sleep(PROCESS_KILL_POLL).await;
-        }
-        Err(RunError::Temporary("an earlier attempt to start the task is still in progress".into()))
-    }
-
-    async fn stop(self: &Arc<Self>, task: TaskId, signal: Signal, grace: Duration) -> Result<(), RunError> {
-        let folder = self.folder(task);
-        let order = supervisor::stop_order(signal, grace);
-        let there = {
-            let folder = folder.clone();
-            blocking(move || {
-                if !folder.path().is_dir() {
-                    return Ok(false);
-                }
-                folder.forbid_start().and_then(|()| folder.send_order(&order)).map_err(task_state::run_error)
-            })
-            .await?
-        };
-        if there {
-            let limit = grace.saturating_add(PROCESS_KILL_WAIT).saturating_add(PROCESS_KILL_WAIT);
-            tokio::time::timeout(limit, live::wait_for_end(&folder))
-                .await
-                .map_err(|_| RunError::Temporary("the task's supervisor does not exit".into()))??;
-        }
-        // If the supervisor was killed, the task's other processes may still run. `look` kills them. If it fails because
-        // of a damaged record, the stop still counts as successful, because a retry would fail, too.
-        match self.look(task).await {
-            Err(error @ RunError::Temporary(_)) => Err(error),
-            Ok(_) | Err(RunError::Fatal(_)) => Ok(()),
-        }
-    }
-
     fn delete(&self, task: TaskId) -> Result<(), RunError> {
         self.attached.remove(task);
         let folder = self.folder(task);
@@ -482,37 +401,6 @@ impl ProcessRuntimeState {
 fn task_address(launch: &ProcessLaunch) -> Option<Ipv4Addr> {
     let (_, address) = launch.program.env.iter().find(|(name, _)| name == setup::ADDRESS)?;
     address.parse().ok()
-}
-
-/// Starts the supervisor of a task and returns its response, which tells whether the task has started.
-async fn start_supervisor(
-    supervisor: &Path,
-    folder: &TaskFolder,
-    setup: &TaskSetup,
-) -> Result<SupervisorResponse, RunError> {
-    let mut child = tokio::process::Command::new(supervisor)
-        .arg0("swarm")
-        .args([ENTRY.as_ref(), "task".as_ref(), folder.path().as_os_str()])
-        .env_clear()
-        .envs(variables::for_supervisor(&setup.variables))
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .map_err(|error| RunError::Temporary(format!("cannot start a supervisor: {error}").into()))?;
-    let mut text = Vec::new();
-    let answer = child.stdout.take().expect("stdout is piped");
-    let read = async { answer.take(STATE_FILE_BYTES_MAX as u64).read_to_end(&mut text).await };
-    match tokio::time::timeout(PROCESS_START_TIME_MAX * 2, read).await {
-        Ok(Ok(_)) => {}
-        Ok(Err(error)) => {
-            return Err(RunError::Temporary(format!("cannot read from a supervisor: {error}").into()));
-        }
-        Err(_) => return Err(RunError::Temporary("the task's supervisor does not respond".into())),
-    }
-    // Do not wait for the exit of the supervisor, which runs for as long as the task. Tokio reaps the supervisor later.
-    serde_json::from_slice(&text)
-        .map_err(|_| RunError::Temporary("the task's supervisor exited before the task started".into()))
 }
 
 impl TaskRuntime for ProcessRuntime {
