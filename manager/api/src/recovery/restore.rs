@@ -66,27 +66,7 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
     })?;
     let turn = begin_restore(context)?;
     let backup = open(context, &request).await?;
-    let present = stored_images(&backup.name, &backup.source.stored);
-    for (digest, image) in built_images(&backup.tables) {
-        let Some(file) = present.get(&*digest) else { continue };
-        load_image(context, &backup, file, image.content).await.map_err(|error| {
-            let name = &file.0;
-            ApiError::conflict(format!(
-                "cannot load the image {}: {error:#}. To continue without it, move {name} out of the target",
-                image.name
-            ))
-        })?;
-    }
-    for (digest, image) in previous_images(&backup.tables) {
-        let Some(file) = present.get(&*digest) else { continue };
-        if let Err(error) = load_image(context, &backup, file, image.content).await {
-            tracing::warn!(
-                image = image.name,
-                error = format!("{error:#}"),
-                "image for a rollback not loaded"
-            );
-        }
-    }
+    load_images(context, &backup).await?;
     let restore = RestoreOptions {
         listen_addr: place.listen_addr,
         advertise_addr: place.advertise_addr,
@@ -144,6 +124,24 @@ fn select<'a>(stored: &'a [(BackupName, u64)], wanted: &str) -> Result<&'a (Back
     };
     let names: String = choices.iter().map(|(name, _)| format!("\n  {name}")).collect();
     Err(ApiError::conflict(format!("{problem}. Select one with --backup:{names}")))
+}
+
+/// Only an image that a service needs can fail the restore. The others merely serve rollbacks.
+async fn load_images(context: &ApiContext, backup: &OpenedBackup) -> Result<(), ApiError> {
+    let present = stored_images(&backup.name, &backup.source.stored);
+    let needed = built_images(&backup.tables);
+    for (digest, image) in needed.iter().chain(&previous_images(&backup.tables)) {
+        let Some(file) = present.get(&**digest) else { continue };
+        let Err(error) = load_image(context, backup, file, image.content).await else { continue };
+        if needed.contains_key(digest) {
+            return Err(ApiError::conflict(format!(
+                "cannot load the image {}: {error:#}. To continue without it, move {} out of the target",
+                image.name, file.0
+            )));
+        }
+        tracing::warn!(image = image.name, error = format!("{error:#}"), "image for a rollback not loaded");
+    }
+    Ok(())
 }
 
 async fn load_image(

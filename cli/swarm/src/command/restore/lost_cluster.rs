@@ -213,25 +213,15 @@ async fn restore_each(
         let next =
             with_backup(&plan.volumes, is_sandboxed).find(|volume| tried.insert(volume.backup.clone()));
         let Some(volume) = next else { return Ok(plan.volumes) };
-        match restore_lost(client, volume, &plan.target, key_file(args)?).await {
-            Err(error) if is_interruption(&error) => return Err(error),
-            Err(error) => note(&format!("{error:#}")),
-            Ok(()) => {}
-        }
+        has_succeeded(restore_lost(client, volume, &plan.target, key_file(args)?).await)?;
     }
 }
 
 async fn wait_for_volumes_of_operators(client: &ApiClient, volumes: &[LostVolume]) -> anyhow::Result<()> {
     let mut failed = Vec::new();
     for LostVolume { name, job: id, .. } in with_backup(volumes, true) {
-        if id.is_empty() {
+        if id.is_empty() || !has_succeeded(job::wait(client, id, false).await)? {
             failed.push(name.as_str());
-        } else if let Err(error) = job::wait(client, id, false).await {
-            if is_interruption(&error) {
-                return Err(error);
-            }
-            note(&format!("{error:#}"));
-            failed.push(name);
         }
     }
     ensure!(
@@ -240,6 +230,14 @@ async fn wait_for_volumes_of_operators(client: &ApiClient, volumes: &[LostVolume
         printable(&failed.join(", "))
     );
     Ok(())
+}
+
+/// Prints the error of one volume, so that the other volumes are still restored. Only Ctrl-C ends the command.
+fn has_succeeded<T>(result: anyhow::Result<T>) -> anyhow::Result<bool> {
+    match result {
+        Err(error) if is_interruption(&error) => Err(error),
+        other => Ok(other.inspect_err(|error| note(&format!("{error:#}"))).is_ok()),
+    }
 }
 
 fn is_interruption(error: &anyhow::Error) -> bool {
