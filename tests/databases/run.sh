@@ -60,6 +60,7 @@ lead_from_primary() {
   primary=$(node_with primary)
   until [ "$(leader)" = "$primary" ]; do
     select_target "$(leader)"
+    echo "n$TARGET leads, but n$primary has the primary: restarting the daemon of n$TARGET" >&2
     end_process "$TARGET" TERM 'swarm daemon'
     sleep 3
     start_daemon "$TARGET"
