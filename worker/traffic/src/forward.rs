@@ -32,8 +32,8 @@ const MESH_LARGE_READ_BYTES: usize = 16 << 10;
 /// How long a connection with time limits can be idle before it is reset.
 const MESH_IDLE_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// A server can reject an upload and close the connection without reading it. Its response has then already arrived, and gets
-/// this time to reach the client before the reset.
+/// How long the response is still forwarded after an upload has failed. A server that rejects an upload often responds and
+/// closes the connection without reading the rest.
 pub const EARLY_RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
 /// The two halves of one side of a connection: the client's or the task's.
@@ -64,7 +64,8 @@ where
         let has_failed = AtomicBool::new(false);
         let down = async {
             pump(&mut task.recv, &mut client.send, flow, true).await?;
-            // The kernel reports a reset only once. If a write has received it, the data seems to have a regular end.
+            // The kernel reports a reset only once. After the upload has failed with the reset, this read sees a regular
+            // end. Forwarding that end would make a truncated response look complete.
             if has_failed.load(Ordering::Relaxed) { Ok(()) } else { client.send.shutdown().await }
         };
         match select(pin!(up), pin!(down)).await {

@@ -93,8 +93,8 @@ impl DeployedStack {
         traces.into_iter().find(|(exists, _)| *exists).map(|(_, choice)| choice)
     }
 
-    /// Returns a folder with data of the stack that seems to be this path in another copy of the project, but that none of `paths`
-    /// mounts. Without its service, nothing proves that both are the same.
+    /// Returns a folder on a node that has data of the stack, ends like `path`, and is not mounted by any of `paths`.
+    /// Such a folder remains if the stack was removed, and is now deployed from another copy of the project.
     pub fn forgotten_folder(&self, path: &ProjectPath, paths: &[ProjectPath]) -> Option<&str> {
         let name = Path::new(&path.source).file_name()?;
         let end = path.shown.strip_prefix("./").map_or(Path::new(name), Path::new);

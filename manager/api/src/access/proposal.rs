@@ -41,7 +41,10 @@ pub fn admit(
             stacks.insert(owners::changed_stack(proposer, tables, change)?);
         }
     }
-    if !stacks.is_empty() || removes_revision(changes) || !tables.stack_access().sandboxed.is_empty() {
+    if !stacks.is_empty()
+        || changes.iter().any(removes_revision)
+        || !tables.stack_access().sandboxed.is_empty()
+    {
         check_boundaries(proposer.role, tables, &stacks, changes)?;
     }
     record_author(&proposer.author, tables, changes);
@@ -58,9 +61,7 @@ fn check_boundaries(
     let mut after = tables.clone();
     stacks.iter().try_for_each(|stack| sandbox::enter(&mut after, stack))?;
     sandbox::adopt_restored_volumes(&mut after, changes);
-    if removes_revision(changes) {
-        sandbox::keep_image_names(&mut after, changes);
-    }
+    sandbox::keep_image_names(&mut after, changes);
     if let Some(cluster) = after.cluster().filter(|_| after.stack_access() != tables.stack_access()) {
         changes.push(ProposedChange::Cluster(ObjectWrite::update(Cluster::clone(cluster))));
     }
@@ -77,7 +78,7 @@ fn check_boundaries(
         .try_for_each(|change| neighbours::check_change(tables, &after, change))
 }
 
-/// The change of the cluster only records the sandbox.
+/// A one-off task consists of a new job. A change of the cluster next to this job only records that the stack is sandboxed.
 fn is_part_of_one_off(change: &ProposedChange) -> bool {
     match change {
         ProposedChange::Service(ObjectWrite::Create(service)) => service.job.is_some(),
@@ -85,8 +86,8 @@ fn is_part_of_one_off(change: &ProposedChange) -> bool {
     }
 }
 
-fn removes_revision(changes: &[ProposedChange]) -> bool {
-    changes.iter().any(|change| matches!(change, ProposedChange::StackRevision(ObjectWrite::Remove { .. })))
+fn removes_revision(change: &ProposedChange) -> bool {
+    matches!(change, ProposedChange::StackRevision(ObjectWrite::Remove { .. }))
 }
 
 pub(super) fn written_services(changes: &mut [ProposedChange]) -> impl Iterator<Item = &mut Service> {

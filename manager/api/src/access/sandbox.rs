@@ -18,7 +18,7 @@ use crate::http::error::ApiError;
 /// Maximum number of sandboxed stacks. At the limit, stacks without objects and data are dropped, and then new ones are rejected.
 const SANDBOXED_STACKS_MAX: usize = 2_000;
 
-/// Number of names in `StackAccess::earlier_images` from which only those of admins are added.
+/// Keeps operators from growing `StackAccess::earlier_images` without limit. The images of admins are always added.
 const EARLIER_IMAGES_MAX: usize = 2_000;
 
 /// Why operators cannot change a stack of the admins.
@@ -111,17 +111,18 @@ pub(super) fn adopt_restored_volumes(tables: &mut Tables, changes: &[ProposedCha
     }
 }
 
-/// Keeps other stacks from using the images that deleted revisions have built.
+/// Records the names of the images that a revision has built before the revision is removed. Nodes still have these
+/// images, so another stack could otherwise run them by name.
 pub(super) fn keep_image_names(tables: &mut Tables, changes: &[ProposedChange]) {
-    let mut access = tables.stack_access().clone();
     for change in changes {
         let ProposedChange::StackRevision(ObjectWrite::Remove { id, .. }) = change else { continue };
         let Some(revision) = tables.stack_revisions.get(*id) else { continue };
+        let mut access = tables.stack_access().clone();
         if !revision.is_of_operator || access.earlier_images.len() < EARLIER_IMAGES_MAX {
             access.earlier_images.extend(claimed_images(revision).map(|name| (revision.stack.clone(), name)));
         }
+        set_access(tables, access);
     }
-    set_access(tables, access);
 }
 
 fn adopt(access: &mut StackAccess, data: &LocalData) {

@@ -48,7 +48,7 @@ pub(super) fn keep_extensions(next: &mut ServiceSpec, current: &ServiceSpec) {
         let same = files.find(|old| (&old.id, &old.target) == (&file.id, &file.target));
         file.refresh = file.refresh.take().or_else(|| same?.refresh.clone());
     }
-    // Only the newest clients know these two settings, which have no meaning without a limit.
+    // Older clients drop both settings. The settings only apply together with a memory limit.
     if task.resources.limits.memory_bytes > 0 {
         task.resources.swap_bytes = task.resources.swap_bytes.or(before.resources.swap_bytes);
         task.resources.memory_swappiness =

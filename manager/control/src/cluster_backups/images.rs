@@ -25,7 +25,7 @@ pub fn built_images(tables: &Tables) -> BTreeMap<String, BuiltImage<'_>> {
     images_of(services.flat_map(|service| needed_versions(tables, service)))
 }
 
-/// Returns the images to which a rollback returns. A target has them if they were current at an earlier backup.
+/// Returns the images of the previous versions. A target only has such an image if an earlier backup has stored it.
 pub fn previous_images(tables: &Tables) -> BTreeMap<String, BuiltImage<'_>> {
     let services = tables.services.iter().filter(|service| !service.removed);
     images_of(services.filter_map(|service| service.version_at(service.previous?)))
@@ -42,7 +42,7 @@ fn images_of<'a>(versions: impl Iterator<Item = &'a ServiceSpecVersion>) -> BTre
     built.collect()
 }
 
-/// During a rollout and after a failed deployment, tasks run an earlier spec, and a rollback returns to one.
+/// Returns the current version, the versions that tasks still run, and the target of an automatic rollback.
 fn needed_versions<'a>(
     tables: &Tables,
     service: &'a Service,

@@ -32,7 +32,7 @@ pub fn newest<'a>(
     if (is_member || tables.is_lost(copy.node) || copy.backups.restored_from.is_some())
         && let Some(own) = newest_own(tables, copy, candidates.iter().copied())
     {
-        // The user may want the later data of the origin, such as after the rehearsal of a move to this cluster.
+        // The original cluster can have written newer backups, for example after a rehearsed move to this cluster.
         let origin = copy.backups.restored_from.as_ref().and_then(|origin| BackupName::parse(&origin.backup));
         let of_origin =
             candidates.iter().filter(|other| origin.iter().any(|origin| origin.history == other.history));

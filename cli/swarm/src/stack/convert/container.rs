@@ -74,8 +74,8 @@ pub fn variables(service: StackValue<'_>) -> Vec<String> {
     variables
 }
 
-/// Compose passes `{{` to the program, which often has templates of its own. Values with the fields or the literals of Swarm's
-/// templates stay templates.
+/// Escapes `{{` in a value that is meant for the program, as in Compose. A value that mentions a field of Swarm's templates
+/// stays a template even if it is invalid, so that a misspelled field causes an error.
 fn escape_foreign_template(value: &str) -> String {
     let is_own =
         [".Service.", ".Node.", ".Task.", "{{\"", "{{ \"", "{{`"].iter().any(|part| value.contains(part));

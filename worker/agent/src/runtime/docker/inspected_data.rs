@@ -57,8 +57,8 @@ impl InspectedData {
         Ok(Self { found: blocking(move || stamp::find(&path)).await?, folder: Some(folder) })
     }
 
-    /// Returns `true` if `old` has content, and this data has none of its entries. It need not be empty: a volume that was
-    /// mounted further up contains at least the mount point of `old`.
+    /// Returns `true` if `old` has content, and this data has none of its entries. A test for empty data would not do:
+    /// a volume that was mounted in a parent folder contains the mount point of `old`.
     pub async fn lacks_content_of(&self, old: &Self) -> Result<bool, InspectError> {
         let Some(old) = old.folder.clone().filter(|_| old.found == FoundData::Unstamped) else {
             return Ok(false);

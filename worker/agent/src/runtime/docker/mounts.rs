@@ -23,8 +23,8 @@ pub fn mounts(mounts: &[Mount], files: &[FileMount], node: NodeId) -> Result<Vec
     mounts.map(|spec| mount(spec, node)).chain(files.iter().map(|file| Ok(file_mount(file)))).collect()
 }
 
-/// Returns the options of a tmpfs for the older setting `Tmpfs`, if it needs them there. In a mount, engines ignore or reject
-/// most options. That setting also accepts dangerous flags, such as `bind`, so only known options get there.
+/// Returns the options of a tmpfs that must be passed in `HostConfig.Tmpfs`, because engines ignore or reject most options in
+/// `HostConfig.Mounts`. Unknown options are left out, because `Tmpfs` also accepts dangerous flags such as `bind`.
 pub fn tmpfs_options(mount: &Mount) -> Option<String> {
     let tmpfs =
         mount.tmpfs.as_ref().filter(|tmpfs| mount.kind == MountKind::Tmpfs && !tmpfs.options.is_empty())?;
