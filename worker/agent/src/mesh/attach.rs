@@ -138,7 +138,8 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         let table_name = container_table(inner.node);
         let done = apply(&table_name, wanted, &mut applied.containers, renew, rules::replace_container_rules);
         let problem = done.await.err().map(|error| format!("{error:#}"));
-        let lacks_rules = problem.is_some() && applied.containers.is_none();
+        // Earlier rules do not isolate the tasks of a new network.
+        let lacks_rules = problem.is_some();
         problems.extend(problem);
         let wanted = isolated.process_rules(&places);
         let wanted = if is_known { wanted } else { wanted.and(applied.processes.clone()) };

@@ -287,7 +287,10 @@ struct Script(String);
 impl Script {
     /// Begins with the set `networks` and the chain `only_mesh`, which rejects packets to sockets of other programs.
     fn replace(table: &str, networks: &BTreeSet<Cidr>) -> Self {
-        let elements = elements(networks.iter().filter(|subnet| subnet.is_ipv4()));
+        // A stopping task can still be on a removed network whose addresses another network has got. `nft` would reject
+        // the whole script if the set contained both subnets.
+        let is_covered = |subnet: &Cidr| networks.iter().any(|other| other != subnet && other.covers(subnet));
+        let elements = elements(networks.iter().filter(|subnet| subnet.is_ipv4() && !is_covered(subnet)));
         let mut script = Self(nft::delete_table("inet", table));
         script.line(&format!("table inet {table} {{"));
         script.line(&format!(" set networks {{ type ipv4_addr; flags interval;{elements} }}"));

@@ -153,3 +153,10 @@ fn networks_without_ipv4_are_valid() {
     let text = replace_container_rules("t", &ipv6);
     assert!(text.contains(" set networks { type ipv4_addr; flags interval; }\n"), "{text}");
 }
+
+#[test]
+fn subnet_inside_of_another_is_left_out() {
+    let networks = ["10.50.0.0/24", "10.50.0.0/23"].map(|subnet| subnet.parse().unwrap()).into();
+    let text = replace_container_rules("t", &ContainerRules { networks, ..containers(None) });
+    assert!(text.contains("flags interval; elements = { 10.50.0.0/23 }; }"), "{text}");
+}
