@@ -250,8 +250,7 @@ impl DockerRuntime {
                 }
                 let made = async {
                     let held = network.hold().await?;
-                    let has_services = setup.spec.cluster_networks().next().is_some();
-                    let resolver = names.resolver(held.address).await?.filter(|_| has_services);
+                    let resolver = names.resolver(held.address).await?;
                     let mut container = container::container(&setup, &mounts, resolver)?;
                     log_rotation.limit(&mut container, &image.name).await;
                     containers.create_from(&setup, container, image).await

@@ -148,12 +148,18 @@ impl ContainerAddresses {
                     "could not restrict container to its own address"
                 );
             }
-            if link.has_exactly(&self.addresses) {
+            // A task without cluster addresses still needs the rules for DNS.
+            let needs_only_dns = self.dns == DnsPath::Node && self.addresses.is_empty();
+            if link.has_exactly(&self.addresses) && !needs_only_dns {
                 return Ok(());
             }
             // The rules come first, because the node ignores packets from cluster addresses.
             let mut rules = scripts::rules(&link, &self.addresses, nft::late_responses().await);
-            if self.dns == DnsPath::NodeThenEngine && !self.addresses.is_empty() {
+            let relays_dns = self.dns == DnsPath::NodeThenEngine && !self.addresses.is_empty();
+            if self.dns == DnsPath::Node || relays_dns {
+                rules += &scripts::direct_dns_rules(&link);
+            }
+            if relays_dns {
                 let ports = process.engine_dns_ports().context("the engine's DNS server does not listen")?;
                 let setting = format!("echo 1 >/proc/sys/net/ipv4/conf/{}/route_localnet", link.interface);
                 process.run(&["sh", "-c", &setting], "").await?;

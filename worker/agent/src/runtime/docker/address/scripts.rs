@@ -102,9 +102,24 @@ pub fn commands(link: &BridgeLink, addresses: &[ClusterAddress]) -> String {
 /// Returns the command that sends DNS queries directly to the node. The engine's DNS server would resolve the hostnames of
 /// all containers on the bridge, also of other stacks and networks.
 ///
-/// The command gives the queries the bridge address as their source, and the chain `to_node_dns` redirects such queries.
+/// The command gives the queries the bridge address as their source, and `direct_dns_rules` redirects such queries.
 pub fn direct_dns_command(link: &BridgeLink) -> String {
     format!("route replace local {ENGINE_DNS} dev lo table local src {}\n", link.address)
+}
+
+/// Returns the chains for the table of `rules` that redirect DNS queries to the node, and drop those that bypass it.
+pub fn direct_dns_rules(BridgeLink { address, gateway, .. }: &BridgeLink) -> String {
+    format!(
+        "table ip swarm {{
+chain to_node_dns {{ type nat hook output priority -110;
+ip saddr {address} ip daddr {ENGINE_DNS} meta l4proto {{ tcp, udp }} th dport 53 dnat to {gateway}
+}}
+chain no_engine_dns {{ type filter hook output priority 0;
+ip daddr {ENGINE_DNS} drop
+}}
+}}
+"
+    )
 }
 
 /// Returns a chain for the table of `rules` that passes the node's DNS queries to the engine's server, which has these ports.
@@ -125,7 +140,7 @@ chain to_engine_dns {{ type nat hook prerouting priority -95;
 /// Returns the rules that translate between the cluster addresses and the addresses that the node uses. `late_responses` is
 /// the result of `nft::late_responses`.
 pub fn rules(link: &BridgeLink, addresses: &[ClusterAddress], late_responses: Option<&str>) -> String {
-    let BridgeLink { address: bridge, interface, gateway, .. } = link;
+    let BridgeLink { address: bridge, interface, .. } = link;
     let delete = nft::delete_table("ip", "swarm");
     if addresses.is_empty() {
         return delete;
@@ -169,9 +184,6 @@ socket transparent {{ 0, 1 }} accept
 {future_listeners}}}
 chain from_caller {{ type nat hook input priority 90;
 {callers}}}
-chain to_node_dns {{ type nat hook output priority -110;
-ip saddr {bridge} ip daddr {ENGINE_DNS} meta l4proto {{ tcp, udp }} th dport 53 dnat to {gateway}
-}}
 chain to_node {{ type nat hook postrouting priority 90;
 oifname "{interface}" ip saddr {{ {own} }} snat to {bridge}
 }}
