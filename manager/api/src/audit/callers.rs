@@ -78,10 +78,11 @@ fn list_logs(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
 
 /// The name contains the outcome, so that failed requests do not displace the changes of the same caller.
 fn log_name(AuditRecord { who, outcome, .. }: &AuditRecord) -> String {
-    // A node can claim any role for a task. Only the serial number of a certificate is always verified.
     let identity = match who.role {
-        Some(role) if *outcome != AuditOutcome::Refused => format!("{} {role} {}", who.serial, who.name),
-        _ => who.serial.clone(),
+        // A node can claim any role for a task. The name is verified: it contains the node and the stack of the task.
+        Some(_) if *outcome == AuditOutcome::Refused => format!("{} {}", who.serial, who.name),
+        Some(role) => format!("{} {role} {}", who.serial, who.name),
+        None => who.serial.clone(),
     };
     let hash = digest(&SHA256, identity.as_bytes());
     let start = u128::from_be_bytes(*hash.as_ref().first_chunk().expect("the hash is longer"));
@@ -129,10 +130,15 @@ mod tests {
     }
 
     #[test]
-    fn callers_without_access_cannot_create_more_logs() {
-        let (first, mut second) =
-            (record("task", "", AuditOutcome::Refused), record("task", "", AuditOutcome::Refused));
-        second.who.name = "other".into();
-        assert_eq!(log_name(&first), log_name(&second));
+    fn only_callers_with_access_get_their_own_log_of_refusals() {
+        let log = |name: &str, role| {
+            let mut record = record("task", "", AuditOutcome::Refused);
+            record.who = AuditWho { name: name.into(), role, ..record.who };
+            log_name(&record)
+        };
+        let [viewer, operator] = [AccessRole::Viewer, AccessRole::Operator].map(Some);
+        assert_eq!(log("shop", None), log("bank", None));
+        assert_eq!(log("shop", viewer), log("shop", operator));
+        assert_ne!(log("shop", viewer), log("bank", viewer));
     }
 }
