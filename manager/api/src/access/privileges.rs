@@ -6,6 +6,8 @@
 //! Not here: the check of proposals (`proposal`), and the role that each request needs (`routes`). Containers that are
 //! created directly through the Docker Engine need no check, because only admins may use the engine.
 
+use std::time::Duration;
+
 use std::net::IpAddr;
 
 use model::object::container::{
@@ -55,6 +57,8 @@ const LOG_OPTIONS: [&str; 10] = [
 const LOG_TEMPLATE_FIELDS: [&str; 7] =
     [".DaemonName", ".FullID", ".ID", ".ImageFullID", ".ImageID", ".ImageName", ".Name"];
 
+const OPERATOR_STOP_GRACE_MAX: Duration = Duration::from_secs(15 * 60);
+
 /// A setting that only admins may use, and the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PrivilegedSetting {
@@ -77,11 +81,14 @@ pub(super) fn new_admin_setting(current: Option<&TaskSpec>, next: &TaskSpec) -> 
         adds_capability(&next.container, name)
             && !current.is_some_and(|current| adds_capability(&current.container, name))
     });
+    let current_grace = current.and_then(|current| current.container.stop_grace_period);
+    let stops_later = next.container.stop_grace_period > current_grace.max(Some(OPERATOR_STOP_GRACE_MAX));
     #[rustfmt::skip]
     let rules = [
         (logs_to_new_target, "TaskTemplate.LogDriver",  "log drivers and options with an address, a path or control characters give access to programs that only the node itself may use"),
         (has_new_dns,        "ContainerSpec.DNSConfig", "a DNS server on a loopback address is a program that only the node itself may use"),
         (has_new_capability, "ContainerSpec.CapabilityAdd", "MKNOD creates device files, and NET_RAW sends forged packets"),
+        (stops_later,        "ContainerSpec.StopGracePeriod", "with more than 15 minutes, a task would keep running long after an admin has removed it"),
     ];
     first_setting(rules)
 }
@@ -154,8 +161,8 @@ pub(super) fn privileged_setting(task: &TaskSpec) -> Option<PrivilegedSetting> {
         read_only: _,
         mounts,
         stop_signal: _,
-        stop_grace_period: _,
-        health: _, // runs in the task, as its user
+        stop_grace_period: _, // see `new_admin_setting`
+        health: _,            // runs in the task, as its user
         hosts: _,
         dns: _, // see `new_admin_setting`
         secrets: _,

@@ -78,11 +78,12 @@ fn settings_that_can_give_root_on_a_node_are_privileged() {
 }
 
 #[test]
-fn operators_cannot_make_programs_of_the_node_connect_to_an_address() {
+fn operators_keep_but_cannot_choose_the_settings_of_admins() {
     let log = |name: &str, options: Value| {
         spec(json!({"ContainerSpec": {"Image": "a"}, "LogDriver": {"Name": name, "Options": options}}))
     };
     let dns = |address: &str| spec(json!({"ContainerSpec": {"DNSConfig": {"Nameservers": [address]}}}));
+    let grace = |minutes: u64| spec(json!({"ContainerSpec": {"StopGracePeriod": minutes * 60_000_000_000}}));
     let (driver, server) =
         ("TaskTemplate.LogDriver needs the role admin: ", "ContainerSpec.DNSConfig needs the role admin: ");
     #[rustfmt::skip]
@@ -104,6 +105,8 @@ fn operators_cannot_make_programs_of_the_node_connect_to_an_address() {
         (dns("127.0.0.1"),        server),
         (dns("::ffff:127.0.0.1"), server),
         (dns("0.0.0.0"),          server),
+        (grace(15),               ""),
+        (grace(16),               "ContainerSpec.StopGracePeriod needs the role admin: "),
     ];
     let plain = spec(json!({"ContainerSpec": {"Image": "a"}}));
     let update = |role, current: &ServiceSpec, next: ServiceSpec| {
