@@ -84,8 +84,11 @@ async fn connections_commands_and_backups_follow_the_primary_task() {
     test.wait_for_roles("primary\nstandby\n").await;
 
     // No manager reports this change.
+    let (_, mut old) = connect(&hosts).await;
     test.cluster.nodes[0].kill();
     test.assign_role(2);
+    let _input = old.stdin.take();
+    timeout(LATER, old.wait()).await.unwrap().unwrap();
     let has_moved = async || {
         let (slot, _) = connect(&hosts).await;
         if slot == "2" { Ok(()) } else { Err(slot) }

@@ -1,7 +1,7 @@
 //! Resets the connections to a former primary task as soon as another task has taken its role.
 //!
-//! If the primary is in doubt, this node connects to the other members. Only a primary accepts such a connection, so the reset also
-//! works without a manager. Connections to the own address of a task, such as those for replication, are not affected.
+//! This node connects to the other members: at once if the primary is in doubt, and otherwise every few seconds, because no
+//! manager may report the change. Only a primary accepts such a connection. Connections to the own address of a task, such as those for replication, are not affected.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,6 +17,8 @@ use crate::TrafficState;
 use crate::table::{KnownService, MeshRoute, Reachability};
 
 const CHECK_PERIOD: Duration = Duration::from_millis(250);
+/// Number of checks after which a primary is tested although it is not in doubt.
+const CHECKS_PER_PROBE: u64 = 20;
 
 /// A connection to a service with a primary task, and the task that has accepted it.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +41,7 @@ impl PrimaryConnection {
 impl TrafficState {
     pub(crate) async fn follow_primaries(self: Arc<Self>) {
         let mut table = self.table.subscribe();
+        let mut checks = 0;
         while table
             .wait_for(|table| table.services().any(|known| known.service.policy.has_primary))
             .await
@@ -52,19 +55,31 @@ impl TrafficState {
                     one_for_each_task.extend(progress.primary.get().map(|open| (open.task, **open)))
                 });
             }
-            join_all(one_for_each_task.into_values().map(|open| self.cut_if_replaced(open))).await;
+            checks += 1;
+            let is_probe_due = checks % CHECKS_PER_PROBE == 0;
+            join_all(one_for_each_task.into_values().map(|open| self.cut_if_replaced(open, is_probe_due)))
+                .await;
         }
     }
 
-    async fn cut_if_replaced(self: &Arc<Self>, open: PrimaryConnection) {
+    async fn cut_if_replaced(self: &Arc<Self>, open: PrimaryConnection, is_probe_due: bool) {
         let table = self.table.borrow().clone();
         let responds = |node| self.reachability(node) != Reachability::Doubtful;
         let known = table.service(open.way.service).filter(|known| known.service.policy.has_primary);
-        let Some(known) = known.filter(|known| open.is_in_doubt(known, responds)) else { return };
+        let is_in_doubt = known.is_some_and(|known| open.is_in_doubt(known, responds));
+        let Some(known) = known.filter(|_| is_in_doubt || is_probe_due) else { return };
         let others = known.endpoints.iter().filter(|other| other.task != open.task && responds(other.node));
         let requests: Vec<_> =
             others.map(|other| self.request_connection(other, open.way, open.client).boxed()).collect();
-        if !requests.is_empty() && select_ok(requests).await.is_ok() {
+        if requests.is_empty() || select_ok(requests).await.is_err() {
+            return;
+        }
+        // If two tasks claim the role, only the managers know which claim is the later one.
+        let has_lost_role = async || match known.endpoint(open.task) {
+            Some(own) => self.request_connection(own, open.way, open.client).await.is_err(),
+            None => true,
+        };
+        if is_in_doubt || has_lost_role().await {
             info!(service.id = %open.way.service, task.id = %open.task, "resetting connections to the former primary task");
             self.shares
                 .cut_where(|progress| progress.primary.get().is_some_and(|other| other.task == open.task));

@@ -29,6 +29,9 @@ use crate::caller;
 use crate::orders::MeshSender;
 use crate::task_port::{self, TaskAddresses, TaskPortError};
 
+/// Nodes look for a new primary regularly, so this refusal is no sign of a problem.
+const NOT_PRIMARY: &str = "the task is not the primary";
+
 /// Maximum size of another node's request for a connection to a task.
 const MESH_REQUEST_BYTES_MAX: usize = 1 << 10;
 /// How long a node waits for the request on a new mesh stream.
@@ -110,7 +113,9 @@ pub async fn serve(inner: &TrafficState, from: MeshSender, stream: TransportStre
             let table = inner.table.borrow().clone();
             // The other node can send any task ID, so count refusals only for known tasks. Otherwise, requests with
             // invalid IDs could fill the statistics.
-            if table.service(request.service).is_some_and(|known| known.endpoint(request.task).is_some()) {
+            let is_known =
+                table.service(request.service).is_some_and(|known| known.endpoint(request.task).is_some());
+            if is_known && refusal.reason != NOT_PRIMARY {
                 inner.stats.served.refused(request.service, request.task, &refusal.reason);
             }
             return refuse(&mut send, refusal.public_reason).await;
@@ -290,7 +295,7 @@ fn refusal(request: &MeshRequest, seen: Option<&DialTarget>) -> Option<String> {
         }
         Some(seen) if seen.is_stopping => Some(leaving()),
         Some(seen) if !seen.is_ready => Some("the task is not ready".into()),
-        Some(seen) if seen.is_standby => Some("the task is not the primary".into()),
+        Some(seen) if seen.is_standby => Some(NOT_PRIMARY.into()),
         Some(_) => None,
     }
 }
