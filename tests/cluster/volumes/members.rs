@@ -27,7 +27,8 @@ async fn connections_commands_and_backups_follow_the_primary_task() {
         "swarm.primary.cmd": "grep -qx $SLOT /shared/primary",
         "swarm.ready.tcp": "7000",
         "swarm.backup.command": "cat /data/rows",
-        "swarm.restore.command": "cat >/data/rows",
+        // The temporary task of the import must have the variables of the member.
+        "swarm.restore.command": "test $SLOT != 0 && cat >/data/rows",
     });
     let service = test
         .service(&format!("{server} {IDLE}"), vec![])

@@ -66,6 +66,11 @@ pub fn check_templates(spec: &TaskSpec) -> Result<(), SpecTemplateError> {
     expand_templates(&mut spec.container.clone(), &values)
 }
 
+/// Returns a template that expands to `text`.
+pub fn escape_template(text: &str) -> String {
+    text.replace("{{", r#"{{"{{"}}"#)
+}
+
 /// Returns `true` if the spec contains a template.
 pub fn has_templates(spec: &ContainerSpec) -> bool {
     let volumes = spec.mounts.iter().filter_map(|mount| mount.volume.as_ref());

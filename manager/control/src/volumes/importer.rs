@@ -9,14 +9,17 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use model::object::backup_name::BackupName;
-use model::object::container::{Mount, MountKind, ReadyProbe, VolumeOptions};
+use model::object::container::{ContainerSpec, Mount, MountKind, ReadyProbe, VolumeOptions};
 use model::object::lifecycle::{RestartCondition, RestartPolicy};
 use model::object::placement::Placement;
 use model::object::project::ProjectFolderName;
 use model::object::service::NetworkAttachment;
+use model::object::template::{TemplateValues, escape_template, expand_templates};
 use model::object::volume::names_in_slot;
 use model::object::volume_job::{VolumeJob, VolumeJobKind};
-use model::object::{LocalData, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskSpec, VolumeCopy};
+use model::object::{
+    LocalData, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskSlot, TaskSpec, VolumeCopy,
+};
 use model::policy::access::inherited_limits;
 use model::policy::backup::RESTORE_COMMAND_LABEL;
 use model::time::Timestamp;
@@ -39,6 +42,8 @@ const NAME_CHARS_MAX: usize = 40;
 pub struct DumpImport<'a> {
     service: &'a Arc<Service>,
     command: &'a str,
+    /// The slot whose volumes are restored.
+    slot: u64,
     /// The path of each volume of the job in the container.
     pub paths: Vec<&'a str>,
 }
@@ -56,15 +61,21 @@ impl<'a> DumpImport<'a> {
             format!("no service with the label {RESTORE_COMMAND_LABEL} uses the {}", first.data)
         })?;
         let paths = stored.copies.iter().map(|copy| path_of(tables, service, copy));
-        Ok(Some(Self { service, command, paths: paths.collect::<anyhow::Result<_>>()? }))
+        Ok(Some(Self {
+            service,
+            command,
+            slot: slot_of(tables, service, first),
+            paths: paths.collect::<anyhow::Result<_>>()?,
+        }))
     }
 
     /// Returns the change that creates the importer of the job's current attempt.
-    pub(super) fn create(&self, job: &VolumeJob, now: Timestamp) -> ProposedChange {
+    pub(super) fn create(&self, tables: &Tables, job: &VolumeJob, now: Timestamp) -> ProposedChange {
         let id = service_id(job);
         let original: String = self.service.name().chars().take(NAME_CHARS_MAX).collect();
         let name = format!("{original}-restore-{:08x}", id.0 as u32);
-        let task = isolated_task(self.service.spec(), &name, job);
+        let mut task = isolated_task(self.service.spec(), &name, job);
+        self.expand_as_original(tables, job, &mut task.container);
         // The anonymous volumes of a job are removed with its container.
         let mode = ServiceMode::ReplicatedJob { concurrent_max: 1, completions: 1 };
         let labels = inherited_limits(&self.service.spec().labels);
@@ -75,6 +86,30 @@ impl<'a> DumpImport<'a> {
         importer.first_sandboxed_spec = self.service.first_sandboxed_spec.map(|_| 0);
         importer.current.privileged = self.service.current.privileged;
         ProposedChange::Service(ObjectWrite::create(importer))
+    }
+
+    /// Gives the templates the values of the original slot. With those of the importer, the program could store the data
+    /// in a folder in which the original task does not look.
+    fn expand_as_original(&self, tables: &Tables, job: &VolumeJob, container: &mut ContainerSpec) {
+        let node = tables.nodes.get(job.target).and_then(|node| node.description.clone()).unwrap_or_default();
+        let (name, task) = (self.service.name(), TaskId(service_id(job).0));
+        let values = TemplateValues {
+            service: self.service.id,
+            service_name: name,
+            service_labels: Some(&self.service.spec().labels),
+            node: job.target,
+            node_hostname: &node.hostname,
+            platform: &node.platform,
+            task,
+            task_name: &format!("{name}.{}.{task}", self.slot),
+            slot: TaskSlot::Number(self.slot),
+        };
+        // The node expands the result again. It also reports an invalid template.
+        let mut expanded = container.clone();
+        if expand_templates(&mut expanded, &values).is_ok() {
+            container.env = expanded.env.iter().map(|text| escape_template(text)).collect();
+            container.hostname = escape_template(&expanded.hostname);
+        }
     }
 
     /// Returns the restore command with the task of the importer, or `None` while this task is starting.
@@ -133,11 +168,14 @@ fn task<'a>(tables: &'a Tables, job: &VolumeJob) -> Option<&'a Arc<Task>> {
     tables.tasks_of_service(service_id(job)).next()
 }
 
+fn slot_of(tables: &Tables, service: &Service, copy: &VolumeCopy) -> u64 {
+    users(tables, copy).into_iter().find(|user| user.service.id == service.id).map_or(1, |user| user.slot)
+}
+
 /// Returns the path at which the service mounts a volume.
 fn path_of<'a>(tables: &Tables, service: &'a Service, copy: &VolumeCopy) -> anyhow::Result<&'a str> {
     let spec = service.spec();
-    let slots = users(tables, copy).into_iter().filter(|user| user.service.id == service.id);
-    let slot = slots.map(|user| user.slot).next().unwrap_or(1);
+    let slot = slot_of(tables, service, copy);
     let is_mount = |mount: &&Mount| {
         let data = LocalData::of_mount(mount).into_iter().collect();
         !mount.read_only && names_in_slot(data, spec, service.id, slot).contains(&copy.data)
@@ -146,10 +184,12 @@ fn path_of<'a>(tables: &Tables, service: &'a Service, copy: &VolumeCopy) -> anyh
         options.subpath.is_empty() && options.driver.as_ref().is_none_or(|driver| driver.options.is_empty())
     };
     match spec.task.container.mounts.iter().filter(is_mount).collect::<Vec<_>>()[..] {
-        [mount] if mount.volume.as_ref().is_none_or(is_plain) => Ok(&mount.target),
+        [mount] if mount.volume.as_ref().is_none_or(is_plain) && !mount.target.contains("{{") => {
+            Ok(&mount.target)
+        }
         _ => bail!(
-            "{name} must have exactly one writable mount of the {}, without a subpath or options of a driver. Import the dump \
-             yourself: `swarm volume backups --extract BACKUP --key-file FILE | swarm exec -i {name} COMMAND`",
+            "{name} must have exactly one writable mount of the {}, without a subpath, options of a driver or a template \
+             in its target. Import the dump yourself: `swarm volume backups --extract BACKUP --key-file FILE | swarm exec -i {name} COMMAND`",
             copy.data,
             name = service.name()
         ),

@@ -149,7 +149,7 @@ pub fn advance(
             job.sent_bytes = 0;
             // `check` has already failed the job if the dump cannot be imported.
             let import = DumpImport::of(tables, &stored).ok().flatten();
-            changes.extend(import.map(|import| import.create(&stored.job, now)));
+            changes.extend(import.map(|import| import.create(tables, &stored.job, now)));
         }
         JobStep::Progress { sent_bytes, total_bytes } => {
             (job.sent_bytes, job.total_bytes) = (sent_bytes, total_bytes)

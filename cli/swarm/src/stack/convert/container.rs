@@ -1,9 +1,10 @@
 //! Converts the settings of a service's containers.
 
 use model::engine_api::container::{ContainerSpec, Device, DnsConfig, HealthCheck, Ulimit};
+use model::object::template::escape_template;
 
 use super::value::StackValue;
-use super::{StackContext, mounts, payloads, resources, security};
+use super::{StackContext, mounts, payloads, ports, resources, security};
 use crate::parse::shell_words::ShellWords;
 use crate::parse::{device, image, service_value, ulimit};
 use crate::service_spec::capabilities::update_capabilities;
@@ -79,7 +80,7 @@ pub fn variables(service: StackValue<'_>) -> Vec<String> {
 fn escape_foreign_template(value: &str) -> String {
     let is_own =
         [".Service.", ".Node.", ".Task.", "{{\"", "{{ \"", "{{`"].iter().any(|part| value.contains(part));
-    if is_own { value.into() } else { value.replace("{{", r#"{{"{{"}}"#) }
+    if is_own { value.into() } else { escape_template(value) }
 }
 
 fn health_check(check: StackValue<'_>) -> Option<HealthCheck> {
