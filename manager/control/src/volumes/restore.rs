@@ -8,6 +8,7 @@ use model::object::backup_name::BackupName;
 use model::object::volume::REPLACED_INFIX;
 use model::object::volume_job::{RestoreJob, VolumeJob, VolumeJobKind, VolumeJobPhase};
 use model::object::{LocalData, NodeId, VolumeCopy, VolumeCopyId, VolumeJobId};
+use model::policy::backup::{BackupMode, MODE_LABEL};
 use model::random::Random;
 use model::time::Timestamp;
 use store::{ObjectWrite, ProposedChange, Tables};
@@ -103,6 +104,7 @@ pub fn start(
         // A dump stands for all volumes that are backed up together.
         stored.copies = backup::volumes_together(tables, &copy);
         stored.copies.iter().try_for_each(|copy| check_nothing_is_hidden(tables, copy))?;
+        check_nothing_stays_behind(tables, &copy, &stored.copies)?;
     } else if name.volumes.len() > 1 {
         if !name.volumes.is_sorted_by(|one, other| one < other)
             || !name.volumes.iter().any(|volume| volume == copy.data.name())
@@ -133,6 +135,31 @@ pub fn start(
     members::check(tables, &stored)?;
     DumpImport::of(tables, &stored)?;
     Ok((start_on_suitable_node(tables, &mut stored, &request)?, stored))
+}
+
+/// Returns an error if the import would leave out a volume of the service that may belong to the same data, such as the log of
+/// a database. Its old files would not match the imported ones.
+fn check_nothing_stays_behind(
+    tables: &Tables,
+    copy: &Arc<VolumeCopy>,
+    imported: &[Arc<VolumeCopy>],
+) -> anyhow::Result<()> {
+    let dumping_service = |copy: &VolumeCopy| {
+        let found = backup::policy(tables, copy).filter(|(_, policy)| policy.mode == BackupMode::Command);
+        found.map(|(service, _)| service.id)
+    };
+    let Some(service) = dumping_service(copy).filter(|_| !tables.is_lost(copy.node)) else { return Ok(()) };
+    for other in group(tables, copy).iter().filter(|other| matches!(other.data, LocalData::Volume(_))) {
+        if dumping_service(other) == Some(service) && imported.iter().all(|one| one.id != other.id) {
+            bail!(
+                "the {} has other backup labels than the {}, and would keep its files. If the dump contains its data, give both \
+                 the same labels. Otherwise, give it the label `{MODE_LABEL}: pause`. Then deploy, and repeat the command",
+                other.data,
+                copy.data
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Returns an error if a task has an anonymous volume inside this one. The imported files would not be part of the volume.

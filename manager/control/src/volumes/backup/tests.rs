@@ -231,6 +231,25 @@ fn dump_is_not_restored_into_an_anonymous_volume_inside_the_mount() {
 }
 
 #[test]
+fn dump_is_not_restored_next_to_a_volume_that_may_belong_to_it() {
+    for (label, value, is_refused) in
+        [("swarm.backup", "@daily", true), ("swarm.backup.mode", "pause", false)]
+    {
+        let mut view = cluster(&[("swarm.backup.command", "dump"), ("swarm.restore.command", "load")]);
+        let mut service = Service::clone(view.tables.services.get(ServiceId(1)).unwrap());
+        let log = &mut Arc::make_mut(&mut service.current.spec).task.container.mounts[1];
+        log.volume.get_or_insert_default().labels =
+            [(label.to_owned(), value.to_owned())].into_iter().collect();
+        view.tables.set(service.id, Some(Arc::new(service)));
+        let job = restore_job(BackupName { content: BackupContent::Dump, ..name("data/20261101T03", 7) });
+        let started =
+            restore::start(&view.tables, data(&view), None, job, NOW, &mut SeededRandom::new(1, "restore"));
+        let error = started.err().map(|error| error.to_string()).unwrap_or_default();
+        assert_eq!(error.contains("volume log has other backup labels"), is_refused, "{error}");
+    }
+}
+
+#[test]
 fn dump_in_a_new_cluster_names_the_next_step() {
     let view = cluster(&[]);
     let new = VolumeCopy::new(VolumeCopyId(3), LocalData::Volume("new".into()), NodeId(2));
