@@ -13,7 +13,15 @@ pub fn hide_options(text: &str, spec: &TaskSpec) -> String {
     let is_public = |name: &str, value: &str| name == "device" && !value.contains('@');
     let values = drivers.flat_map(|driver| &driver.options).filter(|(name, value)| !is_public(name, value));
     let items = values.flat_map(|(_, value)| value.split(',')).filter(|item| item.len() >= OPTION_CHARS_MIN);
-    items.fold(text.into(), |text, item| text.replace(item, "***"))
+    items.fold(hide_mount_data(text), |text, item| text.replace(item, "***"))
+}
+
+/// Hides the options in `mount A:B, data: OPTIONS: REASON`. The engine takes them from the existing volume, which can have
+/// other options than the spec.
+fn hide_mount_data(text: &str) -> String {
+    let Some((start, rest)) = text.split_once(", data: ") else { return text.into() };
+    let reason = rest.rsplit_once(": ").map_or("", |(_, reason)| reason);
+    format!("{start}, data: ***: {reason}")
 }
 
 #[cfg(test)]
@@ -31,9 +39,10 @@ mod tests {
         let mut spec = TaskSpec::default();
         let volume = Some(VolumeOptions { driver, ..VolumeOptions::default() });
         spec.container.mounts.push(Mount { volume, ..Mount::default() });
+        assert_eq!(hide_options("//files/share rejects pass=hunter2", &spec), "//files/share rejects ***");
         assert_eq!(
-            hide_options("error: mount //files/share, data: pass=hunter2,username=app: no route", &spec),
-            "error: mount //files/share, data: ***,***: no route"
+            hide_options("error: mount //files/share, data: pass=of: the volume,ro: no route", &spec),
+            "error: mount //files/share, data: ***: no route"
         );
     }
 }
