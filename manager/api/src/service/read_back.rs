@@ -33,8 +33,15 @@ pub(super) fn keep_omitted(next: &mut ServiceSpec, current: &ServiceSpec, order:
     if is_inserted {
         omit(&mut next.task.restart, &current.task.restart, Default::default());
     }
-    keep_omitted_of_update(&mut next.update, &current.update, order);
-    keep_omitted_of_update(&mut next.rollback, &current.rollback, order);
+    // A request with `stop-first` only repeats this order if it has another purpose. If it adds ports or routes, the user may
+    // have chosen the order to keep two versions from overlapping.
+    let has_other_purpose = (next.mode, &next.task.container, next.task.force_update)
+        != (current.mode, &current.task.container, current.task.force_update)
+        && (&next.endpoint, &next.labels) == (&current.endpoint, &current.labels);
+    for (next, current) in [(&mut next.update, &current.update), (&mut next.rollback, &current.rollback)] {
+        let is_repeated = order == UpdateOrder::StartFirst || (current.is_some() && has_other_purpose);
+        keep_omitted_of_update(next, current, is_repeated.then_some(order));
+    }
 }
 
 /// Restores the settings that Docker's API lacks. Its clients drop them from a spec that they read and write back.
@@ -68,15 +75,14 @@ pub(super) fn keep_extensions(next: &mut ServiceSpec, current: &ServiceSpec) {
 fn keep_omitted_of_update(
     next: &mut Option<UpdateConfig>,
     current: &Option<UpdateConfig>,
-    order: UpdateOrder,
+    repeated_order: Option<UpdateOrder>,
 ) {
     let is_inserted = next.as_ref().is_some_and(|config| config.monitor.is_some());
     if let Some(config) = next {
         let current = current.clone().unwrap_or_default();
         omit(&mut config.failure_action, &current.failure_action, FailureAction::Pause);
         omit(&mut config.monitor, &current.monitor, UPDATE_MONITOR_DEFAULT);
-        // `stop-first` may be the user's choice. Without it, a later port or route would let two versions overlap.
-        if order == UpdateOrder::StartFirst {
+        if let Some(order) = repeated_order {
             omit(&mut config.order, &current.order, order);
         }
     }
@@ -140,7 +146,19 @@ mod tests {
     }
 
     #[test]
-    fn stop_first_is_always_a_setting() {
+    fn displayed_stop_first_only_becomes_a_setting_if_nothing_else_changes() {
+        let current = ServiceSpec { update: Some(UpdateConfig::when_absent()), ..ServiceSpec::default() };
+        for (image, stored) in [("", Some(UpdateOrder::StopFirst)), ("new", None)] {
+            let mut next = current.clone();
+            next.update.as_mut().unwrap().order = Some(UpdateOrder::StopFirst);
+            next.task.container.image = image.into();
+            keep_omitted(&mut next, &current, UpdateOrder::StopFirst);
+            assert_eq!(next.update.unwrap().order, stored);
+        }
+    }
+
+    #[test]
+    fn stop_first_is_a_setting_if_no_order_was_displayed() {
         let update =
             Some(UpdateConfig { order: Some(UpdateOrder::StopFirst), ..UpdateConfig::when_absent() });
         for selected in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
