@@ -33,6 +33,10 @@ document! {
         pub created_at: String,
         /// Images without a registry that the target lacks.
         pub missing_images: Vec<String>,
+        /// Images that neither a manager nor a registry had when they were deployed, so that no backup contains them.
+        pub unresolved_images: Vec<String>,
+        /// Slots such as `shop_db.1` that start without the data in their anonymous volumes.
+        pub anonymous_data: Vec<String>,
         /// Volumes that have backups in the target, but that the backup of the cluster does not know.
         pub unknown_volumes: Vec<String>,
     }

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use model::engine_api::recovery::{ClusterRestorePlan, LostVolume};
 use model::object::backup_name::{BackupContent, BackupName};
+use model::object::service::RuntimeKind;
 use model::object::volume_job::VolumeJobKind;
-use model::object::{LocalData, NodeId, VolumeCopy};
+use model::object::{LocalData, NodeId, TaskSpec, VolumeCopy};
 use model::policy::data::LostDataPolicy;
 use model::time::Timestamp;
 use store::Tables;
 
+use super::lasting_services;
 use crate::boundary::owner_of_data;
 use crate::placement::policy_of;
 use crate::volumes::{backup, members, restore, users};
@@ -55,6 +57,18 @@ pub fn plan(
     let unknown: BTreeSet<_> =
         backups.iter().flat_map(|backup| &backup.volumes).filter(is_unknown).cloned().collect();
     let services = tables.services.iter().filter(|service| !service.removed);
+    let is_unresolved = |task: &&TaskSpec| {
+        task.runtime == RuntimeKind::Container
+            && task.image_content.is_none()
+            && !task.container.image.contains('@')
+    };
+    let tasks = lasting_services(tables).map(|service| &service.spec().task);
+    let unresolved: BTreeSet<_> =
+        tasks.filter(is_unresolved).map(|task| task.container.image.clone()).collect();
+    let anonymous = tables.volume_copies.iter().filter(|copy| {
+        copy.data.is_anonymous() && !copy.is_outdated && is_lost(copy.node) && !users(tables, copy).is_empty()
+    });
+    let anonymous: BTreeSet<_> = anonymous.map(|copy| copy.data.name().to_owned()).collect();
     let mut services: Vec<String> = services.map(|service| service.name().into()).collect();
     services.sort();
     let lost_nodes =
@@ -64,6 +78,8 @@ pub fn plan(
         services,
         lost_nodes,
         volumes,
+        unresolved_images: unresolved.into_iter().collect(),
+        anonymous_data: anonymous.into_iter().collect(),
         unknown_volumes: unknown.into_iter().collect(),
         ..ClusterRestorePlan::default()
     }

@@ -120,6 +120,17 @@ fn plan_uses_the_newest_backup_of_the_same_data_and_names_a_newer_one_of_other_d
 }
 
 #[test]
+fn plan_names_the_images_and_anonymous_volumes_that_no_backup_contains() {
+    let mut view = cluster();
+    add_database(&mut view, &[], ago(60));
+    let mut copy = VolumeCopy::new(VolumeCopyId(1), LocalData::anonymous("db", 1), NodeId(2));
+    copy.users.insert("db".into(), [1].into());
+    view.tables.set(copy.id, Some(Arc::new(copy)));
+    let plan = plan::plan(&view.tables, "default", &[], NOW, |_| true);
+    assert_eq!((plan.anonymous_data, plan.unresolved_images.len()), (vec!["db.1".to_owned()], 1));
+}
+
+#[test]
 fn restored_cluster_succeeds_its_origin_unless_the_old_machines_continue() {
     let (origin, restored, other) = (1 << 32, 1 << 32 | 7, 2 << 32);
     #[rustfmt::skip]

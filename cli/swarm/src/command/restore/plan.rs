@@ -36,6 +36,17 @@ pub(super) fn describe(plan: &ClusterRestorePlan) -> Vec<String> {
             plan.unknown_volumes.join(", ")
         ));
     }
+    if !plan.anonymous_data.is_empty() {
+        lines.push(format!(
+            "Warning: volumes without a name have no backups. These tasks start without their data: {}.",
+            plan.anonymous_data.join(", ")
+        ));
+    }
+    for image in &plan.unresolved_images {
+        lines.push(format!(
+            "The target lacks the image {image}, because no manager had it. Unless a registry has it, load it on the new nodes."
+        ));
+    }
     for image in &plan.missing_images {
         lines.push(format!(
             "The target lacks the image {image}. Build it again with `swarm stack deploy --build`."
