@@ -318,11 +318,8 @@ const ATTACHMENT: &[KeyRule] = &[
     warning("gw_priority", Number, "the Docker Engine selects the default gateway"),
 ];
 
-const DEPENDENCY: &[KeyRule] = &[
-    applied("condition", Text),
-    applied("required", Flag),
-    warning("restart", Flag, "a dependency only delays the first start of a service"),
-];
+const DEPENDENCY: &[KeyRule] =
+    &[applied("condition", Text), applied("required", Flag), applied("restart", Flag)];
 
 const DEPLOY: &[KeyRule] = &[
     applied("mode", Text),

@@ -7,10 +7,13 @@ use super::Labels;
 use super::table::{Label, LabelReader, LabelledObject, set_list};
 use crate::object::stack::STACK_LABEL;
 use crate::object::words::words;
-use crate::object::{AccessRole, FeatureLevel};
+use crate::object::{AccessRole, FeatureLevel, ServiceSpec};
 
 /// Service label with the dependencies of a service, such as `db:healthy,migrate:completed`.
 pub const AFTER_LABEL: &str = "swarm.after";
+
+/// Ends an entry of the label whose service restarts together with the required service.
+pub const RESTART_SUFFIX: &str = ":restart";
 
 /// Beginning of the reason that the tasks of a waiting service show, such as `waiting for db to be healthy`.
 pub const WAITING_FOR: &str = "waiting for";
@@ -34,6 +37,8 @@ pub struct ServiceDependency {
     /// belong to the same stack.
     pub name: String,
     pub condition: DependencyCondition,
+    /// `true` if a deployment that replaces the tasks of the required service also replaces those of the waiting one.
+    pub restarts: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,14 +62,16 @@ words!(
 );
 
 impl ServiceDependency {
-    /// Parses one entry of the label `swarm.after`, such as `db` or `db:healthy`. Returns `None` if the entry is
-    /// invalid.
+    /// Parses one entry of the label `swarm.after`, such as `db`, `db:healthy` or `db:healthy:restart`. Returns `None` if the
+    /// entry is invalid.
     fn parse(entry: &str) -> Option<Self> {
+        let (entry, restarts) =
+            entry.trim().strip_suffix(RESTART_SUFFIX).map_or((entry, false), |rest| (rest, true));
         let (name, condition) = match entry.trim().split_once(':') {
             Some((name, condition)) => (name, condition.parse().ok()?),
             None => (entry.trim(), DependencyCondition::default()),
         };
-        Some(Self { name: service_name(name)?, condition })
+        Some(Self { name: service_name(name)?, condition, restarts })
     }
 
     /// Returns the possible full names of the required service: first its name in the stack of the waiting service,
@@ -72,6 +79,16 @@ impl ServiceDependency {
     pub fn full_names(&self, labels: &Labels) -> impl Iterator<Item = String> + use<> {
         full_names(&self.name, labels)
     }
+}
+
+/// Returns the dependencies after whose deployment the service runs again: all of a job without a schedule, as in Docker
+/// Compose, and those with `restart`.
+pub fn followed_dependencies(spec: &ServiceSpec) -> impl Iterator<Item = &ServiceDependency> {
+    let policy = spec.policy();
+    let follows = |dependency: &&ServiceDependency| {
+        !policy.job.repeats() && (spec.mode.is_job() || dependency.restarts)
+    };
+    policy.dependencies.iter().filter(follows)
 }
 
 pub(super) fn full_names(name: &str, labels: &Labels) -> impl Iterator<Item = String> + use<> {

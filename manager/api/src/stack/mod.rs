@@ -20,6 +20,7 @@ mod draft;
 mod failure;
 mod find_paths;
 mod find_volumes;
+mod followers;
 pub(crate) mod handlers;
 mod history;
 mod host_paths;

@@ -20,6 +20,7 @@ use store::{ObjectWrite, Proposal, ProposedChange, Tables};
 pub use super::content::StackContent;
 pub use super::draft::PlanContext;
 use super::draft::{StackDraft, stack_change};
+use super::followers::in_planning_order;
 use super::members::{StackMembers, not_found};
 use super::services::AUTH_CHANGED;
 use super::shared_data;
@@ -100,7 +101,7 @@ pub fn deploy(
         of_project.filter(|config| content.payloads.iter().all(|sent| sent.spec.name != config.spec.name));
     draft.kept_payloads.extend(omitted.map(|config| config.id));
     draft.resolve_conflicts(&content.services);
-    for spec in &content.services {
+    for spec in in_planning_order(&content.services) {
         let planned = draft.service(spec.clone()).and_then(|()| draft.check_writers(spec));
         let planned = planned.and_then(|()| draft.check_renamed_changes(spec));
         draft.note("service", &spec.name, planned);

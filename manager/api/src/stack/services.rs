@@ -75,6 +75,14 @@ impl StackDraft<'_> {
         for warning in rules::warnings(self.before, &spec) {
             self.warn("service", &name, &warning);
         }
+        if let Some(dependency) = self.replaced_dependency(&spec)
+            && current.as_ref().is_some_and(|current| has_same_program(current.spec(), &spec))
+        {
+            spec.task.force_update = spec.task.force_update.wrapping_add(1);
+            self.result
+                .notes
+                .push(format!("service {name} starts again, because it depends on {dependency}"));
+        }
         match current {
             Some(current) if **current.spec() == spec || only_adds_created_paths(current.spec(), &spec) => {
                 self.keep_service(&current)

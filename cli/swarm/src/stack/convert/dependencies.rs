@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::policy::dependency::{AFTER_LABEL, DependencyCondition};
+use model::policy::dependency::{AFTER_LABEL, DependencyCondition, RESTART_SUFFIX};
 
 use super::value::StackValue;
 use super::{StackContext, service_key};
@@ -19,7 +19,8 @@ pub fn label(stack: &StackContext<'_>, service: StackValue<'_>) -> Option<(Strin
         if services.get(key).is_some()
             && let Some(condition) = condition(dependency)
         {
-            entries.push(format!("{}:{condition}", service_key(key)));
+            let restart = if dependency.flag("restart") == Some(true) { RESTART_SUFFIX } else { "" };
+            entries.push(format!("{}:{condition}{restart}", service_key(key)));
         }
     }
     entries.sort();

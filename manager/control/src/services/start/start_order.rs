@@ -1,6 +1,6 @@
 //! Start order: delays the first start of a service until the services in its label `swarm.after` are started, healthy
 //! or completed. An update only waits if one of these services is a job that has changed together with it, such as a
-//! migration.
+//! migration. A job, and a service with `restart`, also wait for the update of other services.
 //!
 //! Pure. `Service::waiting` stores whether a service still waits, so a new leader neither starts it too early nor
 //! delays it again later. The new tasks of a waiting service stay in the state `New`: they get neither addresses nor a
@@ -13,14 +13,14 @@ use std::sync::Arc;
 
 use model::object::task_error::{TaskCause, TaskError};
 use model::object::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
-use model::policy::dependency::{DependencyCondition, ServiceDependency, WAITING_FOR};
+use model::policy::dependency::{DependencyCondition, ServiceDependency, WAITING_FOR, followed_dependencies};
 use model::policy::group::main_service_name;
 use store::Tables;
 
 use super::hold::waits_for_service;
 use crate::services::pass::PlanningPass;
 use crate::services::pass::context::ServiceContext;
-use crate::services::spec::up_to_date::SpecComparison;
+use crate::services::spec::up_to_date::{SpecComparison, has_same_program};
 
 /// A dependency whose condition is not met.
 #[derive(Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(crate) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
     }
     if context.service.waiting.is_none()
         && missing_main(pass.tables(), context.service.spec()).is_none()
-        && !update_awaits_job(pass.tables(), context)
+        && !update_awaits_dependency(pass.tables(), context)
     {
         return None;
     }
@@ -50,7 +50,7 @@ pub(crate) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
     let spec = context.service.current.number;
     let needs_tasks = needs_new_tasks(pass.tables(), context);
     let unmet = missing_main(pass.tables(), context.service.spec())
-        .or_else(|| first_unmet(pass.tables(), context.service.spec()))
+        .or_else(|| first_unmet(pass.tables(), &context.service))
         .filter(|unmet| needs_tasks && !is_rolled_back_from(pass.tables(), &context.service, unmet));
     let waiting = unmet.as_ref().map(|unmet| unmet.reason.as_str().into());
     context.edit(pass, |service| {
@@ -78,18 +78,19 @@ pub(crate) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
 }
 
 /// Returns `true` if the current spec has no tasks yet, and depends on a job that has got a new spec at the same time and
-/// has not completed.
-fn update_awaits_job(tables: &Tables, context: &mut ServiceContext) -> bool {
+/// has not completed, or follows a service that has.
+fn update_awaits_dependency(tables: &Tables, context: &mut ServiceContext) -> bool {
     let service = context.service.clone();
     let labels = &service.spec().labels;
     let is_awaited = |dependency: &ServiceDependency| {
         let other = dependency.full_names(labels).find_map(|name| tables.service_by_name(&name));
-        other.is_some_and(|job| {
-            dependency.condition == DependencyCondition::Completed
-                && job.job.is_some()
-                && job.schedule.is_none()
-                && job.current.at == service.current.at
-                && !has_completed(job, tables.tasks_of_service(job.id))
+        other.is_some_and(|other| {
+            let is_unfinished_job = dependency.condition == DependencyCondition::Completed
+                && other.job.is_some()
+                && other.schedule.is_none()
+                && other.current.at == service.current.at
+                && !has_completed(other, tables.tasks_of_service(other.id));
+            is_unfinished_job || follows_update(&service, dependency, other)
         })
     };
     service.update.is_none()
@@ -97,6 +98,13 @@ fn update_awaits_job(tables: &Tables, context: &mut ServiceContext) -> bool {
         && labels.policy().dependencies.iter().any(is_awaited)
         && !tables.tasks_of_service(service.id).any(|task| task.spec == service.current.number)
         && needs_new_tasks(tables, context)
+}
+
+/// Returns `true` if only the new tasks of the server `other` count for the dependency. The old ones are about to stop.
+fn follows_update(service: &Service, dependency: &ServiceDependency, other: &Service) -> bool {
+    other.job.is_none()
+        && other.current.at == service.current.at
+        && followed_dependencies(service.spec()).any(|followed| followed == dependency)
 }
 
 /// Returns `true` if the service was rolled back while it waits for a changed job, which only the newer spec needs.
@@ -127,14 +135,18 @@ fn missing_service(name: &str) -> UnmetDependency {
 }
 
 /// Returns the first dependency of a service whose condition is not met.
-fn first_unmet(tables: &Tables, spec: &ServiceSpec) -> Option<UnmetDependency> {
+fn first_unmet(tables: &Tables, waiting: &Service) -> Option<UnmetDependency> {
+    let spec = waiting.spec();
     spec.policy().dependencies.iter().find_map(|dependency| {
         let name = &dependency.name;
         let mut names = dependency.full_names(&spec.labels);
         let Some(service) = names.find_map(|name| tables.service_by_name(&name)) else {
             return Some(missing_service(name));
         };
-        let tasks = || tables.tasks_of_service(service.id);
+        let only_new = follows_update(waiting, dependency, service);
+        let is_new =
+            |task: &Task| service.spec_at(task.spec).is_some_and(|old| has_same_program(old, service.spec()));
+        let tasks = || tables.tasks_of_service(service.id).filter(|task| !only_new || is_new(task));
         let (is_met, goal) = match dependency.condition {
             DependencyCondition::Started => (tasks().any(|task| has_run(task)), "start"),
             DependencyCondition::Healthy => {
@@ -265,7 +277,8 @@ mod tests {
             let mut spec = ServiceSpec { name: "shop_web".into(), ..ServiceSpec::default() };
             spec.labels.insert(STACK_LABEL.into(), "shop".into());
             spec.labels.insert(AFTER_LABEL.into(), after.into());
-            let unmet = first_unmet(&tables(mode, tasks), &spec).map(|unmet| unmet.reason);
+            let service = Service::new(ServiceId(9), spec, Default::default());
+            let unmet = first_unmet(&tables(mode, tasks), &service).map(|unmet| unmet.reason);
             assert_eq!(unmet.as_deref(), expected, "{after} {mode:?} {tasks:?}");
         }
     }

@@ -12,6 +12,7 @@ fn dependencies_become_a_label() {
     let cases = [ // keys of `web`, value of the label
         ("",                                                            json!(null)),
         ("depends_on: [db]",                                            json!("db:started")),
+        ("depends_on: {db: {condition: service_healthy, restart: true}}", json!("db:healthy:restart")),
         ("depends_on: {db: {condition: service_healthy}}",              json!("db:healthy")),
         ("depends_on: {db: {condition: service_started}, x: {condition: service_healthy, required: false}}",
                                                                         json!("db:started")),
