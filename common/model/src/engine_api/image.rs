@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::document::document;
 
+/// Media type of an image's configuration, whose digest is the ID of the image. It describes an image without a registry.
+pub const CONFIGURATION_TYPE: &str = "application/vnd.docker.container.image.v1+json";
+
 document! {
     /// An image on one node, from the responses of its Docker Engine to `GET /images/json` and `GET
     /// /images/{name}/json`. Contains only the members that the cluster needs.

@@ -11,16 +11,21 @@ use control::boundary::image_references;
 use http_body_util::BodyExt;
 use hyper::header::HeaderName;
 use hyper::{Method, Request};
-use model::engine_api::image::{EngineImage, ImageDescriptor, ImageDistribution, ImagePlatform};
+use model::engine_api::image::{
+    CONFIGURATION_TYPE, EngineImage, ImageDescriptor, ImageDistribution, ImagePlatform,
+};
 use model::limits::ENGINE_DOCUMENT_TIME_MAX;
 use model::object::image::{ImageContent, digest_of, format_digest};
+use model::object::node::Platform;
 use model::object::service::RuntimeKind;
 use model::object::{AccessRole, TaskSpec};
+use model::time::Timestamp;
 use serde_json::Value;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::name::ImageName;
+use super::newest_build::{NewestBuild, newest_build};
 use crate::access::references::refuse;
 use crate::container::forward::forward_to_engine;
 use crate::context::{ApiCall, ApiContext};
@@ -45,9 +50,6 @@ const IMAGE_PIN_READ_TIME_MAX: Duration = Duration::from_secs(15);
 const IMAGE_NEWEST_DIGEST_WAIT: Duration = Duration::from_secs(7);
 
 const REGISTRY_AUTH: HeaderName = HeaderName::from_static("x-registry-auth");
-
-/// Media type of an image's configuration, whose digest is the ID of the image.
-const CONFIGURATION: &str = "application/vnd.docker.container.image.v1+json";
 
 /// Handles `GET /distribution/{image}/json`, which returns the digest of an image. If no registry has the image,
 /// returns its ID in this manager's Docker Engine instead. Only `swarm` gets this ID. Docker's clients would take it for a
@@ -120,7 +122,8 @@ fn check_image(context: &ApiContext, image: &str) -> Result<(), ApiError> {
 }
 
 async fn describe_image(context: &ApiContext, call: ApiCall, image: String) -> ApiResult {
-    let Some(local) = unregistered_image(context, &image, ENGINE_DOCUMENT_TIME_MAX).await else {
+    let local = unregistered_image(context, &image, ENGINE_DOCUMENT_TIME_MAX).await;
+    let Some(local) = later_build(context, &image).await.or(local) else {
         return forward_to_engine(context, call).await;
     };
     // If the engine lists no digest, the image does not come from a registry, and the registry gets little time to
@@ -134,6 +137,21 @@ async fn describe_image(context: &ApiContext, call: ApiCall, image: String) -> A
             response::json(&described(local))
         }
     }
+}
+
+/// Returns the image that a stack has built with this name, unless a user has given the name to another image since then.
+async fn later_build(context: &ApiContext, image: &str) -> Option<EngineImage> {
+    let tables = context.control().ok()?.store().snapshot();
+    let NewestBuild { spec, named_at } = newest_build(&tables, image)?;
+    let id = format_digest(&digest_of(&spec.task.container.image)?);
+    if let Ok(local) = context.engine.get_json::<Value>(&format!("/images/{}/json", image_path(image))).await
+    {
+        // After `docker load`, the engine can report the year 1, which is no valid time. The loaded image then wins.
+        let tagged_at = local["Metadata"]["LastTagTime"].as_str().and_then(Timestamp::from_rfc3339);
+        tagged_at.filter(|at| *at < named_at && local["Id"] != *id)?;
+    }
+    let Platform { architecture, os } = spec.task.placement.platforms.first()?.clone();
+    Some(EngineImage { id, architecture, os, ..EngineImage::default() })
 }
 
 /// Returns the content of a task's image in this manager's engine, so that all nodes run the same version.
@@ -192,7 +210,8 @@ fn is_unregistered(image: &EngineImage, name: &ImageName<'_>) -> bool {
 }
 
 fn described(image: EngineImage) -> ImageDistribution {
-    let descriptor = ImageDescriptor { media_type: CONFIGURATION.into(), digest: image.id, size: image.size };
+    let descriptor =
+        ImageDescriptor { media_type: CONFIGURATION_TYPE.into(), digest: image.id, size: image.size };
     let platform = ImagePlatform { architecture: image.architecture, os: image.os };
     ImageDistribution { descriptor, platforms: vec![platform] }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::engine_api::image::CONFIGURATION_TYPE;
 use model::engine_api::node::Platform;
 use model::engine_api::service::ServiceSpec;
 use model::object::similar_name;
@@ -107,6 +108,7 @@ async fn not_found(client: &ApiClient, kind: &str, name: &str) -> anyhow::Error 
 pub struct PinnedImage {
     pub image: String,
     pub platforms: Vec<Value>,
+    pub has_registry: bool,
 }
 
 /// Requests the digest and the platforms of an image from its registry, through the daemon. If they are not available,
@@ -168,7 +170,8 @@ fn pinned(image: &str, found: &Value) -> Option<PinnedImage> {
             platforms.push(shown);
         }
     }
-    Some(PinnedImage { image, platforms })
+    let has_registry = found["Descriptor"]["mediaType"] != CONFIGURATION_TYPE;
+    Some(PinnedImage { image, platforms, has_registry })
 }
 
 /// Sets the image and its platforms in a service spec.
@@ -211,6 +214,7 @@ mod tests {
             ],
         });
         let expected = PinnedImage {
+            has_registry: true,
             image: format!("nginx:1@{digest}"),
             platforms: vec![json!({"Architecture": "amd64", "OS": "linux"}), json!({"OS": "linux"})],
         };

@@ -224,7 +224,11 @@ fn pinned(build: &ImageBuild, built: &EngineImage) -> PinnedImage {
     if built.architecture != "arm" {
         platform["Architecture"] = built.architecture.as_str().into();
     }
-    PinnedImage { image: format!("{}@{}", build.tagged(), built.id), platforms: vec![platform] }
+    PinnedImage {
+        image: format!("{}@{}", build.tagged(), built.id),
+        platforms: vec![platform],
+        has_registry: false,
+    }
 }
 
 /// Tells the node that Swarm has built this image, so that the node removes it when the cluster no longer needs it.

@@ -63,7 +63,11 @@ impl<'a> CodeSelection<'a> {
             let image = format!("{}@{}", build.tagged(), found.digest);
             self.pinned.insert(
                 build.tagged(),
-                PinnedImage { image, platforms: platforms.map(|platform| json!(platform)).collect() },
+                PinnedImage {
+                    image,
+                    platforms: platforms.map(|platform| json!(platform)).collect(),
+                    has_registry: false,
+                },
             );
             self.earlier_commit.get_or_insert_with(|| found.revision.release.commit.clone());
             kept.extend(build.services.iter().cloned());
@@ -101,11 +105,12 @@ impl<'a> CodeSelection<'a> {
             };
             let local: Value =
                 self.client.get(&format!("/images/{}/json", escape(&name))).await.unwrap_or_default();
-            if local["Id"].as_str().is_none_or(|id| !found.image.ends_with(id)) {
+            let is_local = local["Id"].as_str().is_some_and(|id| found.image.ends_with(id));
+            if !is_local && found.has_registry {
                 continue;
             }
             let info: Value = self.client.get("/info").await?;
-            if info["Swarm"]["Managers"].as_u64() > Some(1) && !is_import {
+            if !is_local || info["Swarm"]["Managers"].as_u64() > Some(1) && !is_import {
                 missing.push(build.clone());
             } else {
                 self.notes.push(format!("Using the existing image {name}. To deploy new code, use --build"));

@@ -227,3 +227,43 @@ fn rollback_replaces_old_tasks_that_have_seen_new_shared_files() {
         assert_eq!(fixture.wanted("shop_web"), after);
     }
 }
+
+#[test]
+fn jobs_and_services_with_restart_follow_their_dependencies() {
+    let stack = |image: &str| {
+        let mut init = labelled("shop_init", "init:1", json!({"swarm.after": "db:healthy"}));
+        init["Spec"]["Mode"] = json!({"ReplicatedJob": {}});
+        [
+            labelled("shop_app", "web:1", json!({"swarm.after": "init:completed:restart"})),
+            labelled("shop_other", "web:1", json!({"swarm.after": "db:healthy,init:completed"})),
+            init,
+            service("shop_db", image),
+        ]
+    };
+    let mut fixture = StackFixture::with_node();
+    assert_eq!(fixture.release(&stack("web:1")), Succeeded);
+    let tasks = |fixture: &StackFixture| ["shop_app", "shop_other"].map(|name| fixture.wanted(name));
+    let [app, other] = tasks(&fixture);
+    assert_eq!(fixture.release(&stack("web:5")), Succeeded);
+    let [new_app, new_other] = tasks(&fixture);
+    assert_ne!(new_app, app);
+    assert_eq!(new_other, other);
+    // Nothing follows a version that does not start.
+    assert_eq!(fixture.release(&stack("web:2")), Failed);
+    assert_eq!(tasks(&fixture), [new_app, new_other]);
+}
+
+#[test]
+fn name_of_a_built_image_means_the_build_that_runs() {
+    use crate::image::newest_build::newest_build;
+    let mut fixture = StackFixture::new();
+    for (digit, is_built) in [("1", true), ("2", true), ("3", false)] {
+        let image = format!("app:latest@sha256:{}", digit.repeat(64));
+        let mut request = request("YQ==", &[service("shop_web", &image)]);
+        request["Release"] = json!({"BuiltImages": if is_built { vec![&image] } else { vec![] }});
+        fixture.deploy(request).unwrap();
+        let tables = fixture.store.snapshot();
+        let found = newest_build(&tables, "app").map(|build| &build.spec.task.container.image);
+        assert_eq!(found, is_built.then_some(&image));
+    }
+}
