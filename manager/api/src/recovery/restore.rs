@@ -2,6 +2,7 @@
 //!
 //! The node reads the target itself, so that no image passes through the connection of the user.
 
+use std::cmp::Reverse;
 use std::io::Write;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use control::cluster_backups::images::{built_images, previous_images, stored_ima
 use control::cluster_backups::plan;
 use model::engine_api::recovery::{ClusterRestorePlan, ClusterRestoreRequest};
 use model::engine_api::swarm::InitRequest;
+use model::limits::ENGINE_DOCUMENT_TIME_MAX;
 use model::object::backup_name::{BackupContent, BackupName};
 use model::object::image::{ImageContent, format_digest};
 use model::time::Clock;
@@ -23,6 +25,7 @@ use super::source::RestoreSource;
 use crate::cluster::backup::{begin_restore, create_cluster, receive};
 use crate::cluster::requests::validate_init;
 use crate::context::{ApiCall, ApiContext};
+use crate::engine::remote::image_path;
 use crate::host::RestoreOptions;
 use crate::http::blocking_body::{BodyReader, BodyWriter};
 use crate::http::error::ApiError;
@@ -67,6 +70,7 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
     let turn = begin_restore(context)?;
     let backup = open(context, &request).await?;
     load_images(context, &backup).await?;
+    name_images(context, &backup.tables).await;
     let restore = RestoreOptions {
         listen_addr: place.listen_addr,
         advertise_addr: place.advertise_addr,
@@ -142,6 +146,27 @@ async fn load_images(context: &ApiContext, backup: &OpenedBackup) -> Result<(), 
         tracing::warn!(image = image.name, error = format!("{error:#}"), "image for a rollback not loaded");
     }
     Ok(())
+}
+
+/// Gives the loaded images their names, so that Compose files can refer to them as before. The latest deployment of a name wins.
+/// Operators could choose the name of any image, so their images get none.
+async fn name_images(context: &ApiContext, tables: &Tables) {
+    let of_admins =
+        tables.services.iter().filter(|service| !service.removed && service.sandboxed_stack().is_none());
+    let mut services = Vec::from_iter(of_admins);
+    services.sort_by_key(|service| Reverse(service.current.at));
+    for task in services.iter().map(|service| &service.spec().task) {
+        let Some(content) = task.image_content else { continue };
+        let name = image_path(task.container.image.split('@').next().unwrap_or_default());
+        if context.engine.get_json::<Value>(&format!("/images/{name}/json")).await.is_ok() {
+            continue;
+        }
+        for id in [content.id(), content.config] {
+            let path = format!("/images/{}/tag?repo={name}", format_digest(&id));
+            // This fails for an image from a registry, which the restore has not loaded.
+            let _ = context.engine.post_json(&path, Vec::new(), ENGINE_DOCUMENT_TIME_MAX).await;
+        }
+    }
 }
 
 async fn load_image(
