@@ -2,13 +2,15 @@
 //!
 //! Not here: which mounts are project files. The client decides this, because only it sees the project.
 
+use std::path::Path;
+
 use control::problems::changed_copy;
 use model::object::container::{ContainerSpec, FileReference, Mount, MountKind};
 use model::object::payload::PayloadVersion;
 use model::object::project::{CHANGED_FILES_MAX, ProjectFolderName};
 use model::object::project_archive::{FileRole, ProjectArchive, ProjectContent};
 use model::object::volume::local_data;
-use model::object::{LocalData, Payload, ServiceSpec};
+use model::object::{LocalData, Payload, ServiceSpec, VolumeCopy};
 use model::policy::stack::{project_path, project_path_of_config, set_project_folder};
 use store::Tables;
 
@@ -111,13 +113,14 @@ fn folder_archive(tables: &Tables, configs: &[FileReference], mount: &Mount) -> 
         .filter(|archive| archive.entries[""].content == ProjectContent::Folder)
 }
 
-/// Returns an error if tasks have changed project files, and this spec no longer mounts their folder.
+/// Returns an error if tasks have changed project files, and this spec no longer mounts their folder, or covers them with
+/// another mount.
 pub fn check_changes_are_kept(tables: &Tables, spec: &ServiceSpec) -> Result<(), ApiError> {
     if let Some(text) = changed_copy(tables, spec) {
         return Err(ApiError::conflict(text));
     }
     let kept = local_data(&spec.task.container);
-    for copy in tables.volume_copies.iter().filter(|copy| !copy.is_outdated && !kept.contains(&copy.data)) {
+    for copy in tables.volume_copies.iter().filter(|copy| !copy.is_outdated) {
         let LocalData::Project(folder) = &copy.data else { continue };
         let Some(name) = ProjectFolderName::parse(folder).filter(|name| name.service == spec.name) else {
             continue;
@@ -125,6 +128,13 @@ pub fn check_changes_are_kept(tables: &Tables, spec: &ServiceSpec) -> Result<(),
         let current = tables.service_by_name(&spec.name).map(|service| &service.spec().task.container.mounts);
         let mut mounts = spec.task.container.mounts.iter().chain(current.into_iter().flatten());
         let target = mounts.find(|mount| name.has_target(&mount.target)).map_or(".", |mount| &mount.target);
+        let hides = |mount: &Mount| {
+            let is_new = current.is_none_or(|mounts| mounts.iter().all(|old| old.target != mount.target));
+            is_new && covers_changes(tables, mount, target, copy)
+        };
+        if kept.contains(&copy.data) && !spec.task.container.mounts.iter().any(hides) {
+            continue;
+        }
         let path = |file: &String| format!("{target}/{file}").trim_end_matches('/').to_owned();
         let files = copy.changed_files.iter().map(path).collect::<Vec<_>>().join(", ");
         let more = if copy.changed_files.len() < CHANGED_FILES_MAX { "" } else { " and possibly more" };
@@ -135,6 +145,18 @@ pub fn check_changes_are_kept(tables: &Tables, spec: &ServiceSpec) -> Result<(),
         )));
     }
     Ok(())
+}
+
+/// Returns `true` if a path of the project is mounted over changed files of the folder `copy`, which is mounted at `target`.
+fn covers_changes(tables: &Tables, mount: &Mount, target: &str, copy: &VolumeCopy) -> bool {
+    let Ok(part) = Path::new(&mount.target).strip_prefix(target) else { return false };
+    // Nodes only report the first changes, so any new volume can cover further ones.
+    let is_new_volume = mount.kind == MountKind::Volume
+        && tables.copies_of(&LocalData::Volume(mount.source.clone())).next().is_none();
+    let may_cover = is_new_volume && copy.changed_files.len() >= CHANGED_FILES_MAX;
+    project_path(mount).is_some()
+        && !part.as_os_str().is_empty()
+        && (may_cover || copy.changed_files.iter().any(|file| Path::new(file).starts_with(part)))
 }
 
 /// Describes the project files that change for a service, unless the deployment also lists them for their config. This

@@ -54,8 +54,21 @@ fn deployments_and_rollbacks_do_not_overwrite_changed_files() {
     without_mount["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([]);
     let mut renamed = with_mount(&folder("shop_site", "2"), &[]);
     (renamed["Services"][0]["Spec"]["Name"], renamed["Prune"]) = (json!("shop_site"), json!(true));
-    let [without_mount, renamed] = [without_mount, renamed].map(|request| fixture.deploy(request));
-    for refused in [fixture.deploy(version("3")), fixture.roll_back(None), without_mount, renamed] {
+    let with_volume = |part: &str| {
+        let mut request = version("2");
+        let options = json!({"Labels": {"swarm.project.path": format!("./app/{part}")}});
+        let mount = json!({"Type": "volume", "Source": "shop_part", "Target": format!("/app/{part}"), "VolumeOptions": options});
+        request["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"]
+            .as_array_mut()
+            .unwrap()
+            .push(mount);
+        request["DryRun"] = json!(true);
+        request
+    };
+    fixture.deploy(with_volume("c")).unwrap();
+    let [without_mount, renamed, covered] =
+        [without_mount, renamed, with_volume("b")].map(|request| fixture.deploy(request));
+    for refused in [fixture.deploy(version("3")), fixture.roll_back(None), without_mount, renamed, covered] {
         let message = refused.unwrap_err().message;
         assert!(message.contains("changed on node1: /app/a, /app/b/c."), "{message}");
     }
