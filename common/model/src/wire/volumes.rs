@@ -98,8 +98,8 @@ pub enum VolumeReport {
     Failed {
         reason: String,
     },
-    /// Whether each path of the order exists.
-    Paths(Vec<bool>),
+    /// What the node has at each path of the order.
+    Paths(Vec<PathContent>),
     Found(FoundData),
     /// The next part of a backup.
     Chunk(#[serde(with = "serde_bytes")] Vec<u8>),
@@ -111,6 +111,14 @@ pub enum VolumeReport {
     },
     /// The last output of a command that has failed. `Failed` follows.
     Output(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PathContent {
+    Missing,
+    EmptyFolder,
+    /// A file, a folder with files, or a path that the daemon cannot read.
+    Other,
 }
 
 /// First message of a transfer. The target responds with the `BaseRecord`s of all volumes. Each pass then contains the

@@ -1,13 +1,13 @@
 //! Queries the nodes for the paths that the services of a stack mount.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use model::object::node::NodeProblemKind;
 use model::object::service::RuntimeKind;
 use model::object::{Node, NodeId, NodeState, ServiceSpec};
-use model::wire::volumes::{VolumeOrder, VolumeReport};
+use model::wire::volumes::{PathContent, VolumeOrder, VolumeReport};
 use store::Tables;
 use tokio::time::timeout;
 use volume_io::NodeOrder;
@@ -30,15 +30,15 @@ async fn query(
     control: &dyn ClusterControl,
     node: &Node,
     paths: &[String],
-) -> (NodeId, Option<BTreeSet<String>>) {
+) -> (NodeId, Option<BTreeMap<String, PathContent>>) {
     if node.status.state == NodeState::Down {
         return (node.id, None);
     }
     let order = VolumeOrder::FindPaths { paths: paths.to_vec() };
     let report = timeout(FIND_WAIT, async { NodeOrder::send(control, node.id, &order).await?.next().await });
-    let Ok(Ok(VolumeReport::Paths(exists))) = report.await else { return (node.id, None) };
-    let found = paths.iter().zip(exists).filter(|(_, exists)| *exists);
-    (node.id, Some(found.map(|(path, _)| path.clone()).collect()))
+    let Ok(Ok(VolumeReport::Paths(contents))) = report.await else { return (node.id, None) };
+    let found = paths.iter().cloned().zip(contents).filter(|(_, content)| *content != PathContent::Missing);
+    (node.id, Some(found.collect()))
 }
 
 /// Returns `true` if the node runs containers, or would if its engine responded.

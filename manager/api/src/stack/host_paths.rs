@@ -8,10 +8,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use control::placement::fits;
 use model::object::container::{BindOptions, MountKind};
 use model::object::mount_groups::host_folder;
 use model::object::volume::local_data;
 use model::object::{LocalData, NodeId, ServiceMode, ServiceSpec};
+use model::wire::volumes::PathContent;
 use store::Tables;
 
 use crate::http::error::ApiError;
@@ -22,7 +24,7 @@ const CONSTRAINT_START: &str = "node.id in (with-host-paths, ";
 const NAMED_NODES_MAX: usize = 5;
 
 /// The paths that each node has, or `None` for a node that has not responded.
-pub type FoundPaths = BTreeMap<NodeId, Option<BTreeSet<String>>>;
+pub type FoundPaths = BTreeMap<NodeId, Option<BTreeMap<String, PathContent>>>;
 
 /// Returns the sources of the bind mounts that only some nodes may have. Only nodes can expand templates, and each node
 /// with containers has the socket of an engine.
@@ -77,8 +79,14 @@ pub fn place(
         if !was_created(path) {
             never_create(spec, path);
         }
+        let is_first_use = data
+            .as_ref()
+            .is_some_and(|data| binds_only_task(spec, data) && tables.copies_of(data).next().is_none());
+        let filled = nodes_with_files(tables, spec, found, path);
+        let prefers_files = is_first_use && !filled.is_empty() && has_empty_folder(found, path);
+        let (holders, reason) = if prefers_files { (filled, "has files") } else { (holders, "exists") };
         if holders.len() + unknown < found.len() {
-            notes.push(format!("only runs where {path} exists: on {}", hostnames(tables, &holders)));
+            notes.push(format!("only runs where {path} {reason}: on {}", hostnames(tables, &holders)));
             suitable = Some(suitable.map_or_else(|| holders.clone(), |others| &others & &holders));
         }
     }
@@ -157,10 +165,22 @@ fn holders(tables: &Tables, found: &FoundPaths, path: &str, data: Option<&LocalD
         data.is_some_and(|data| tables.copies_of(data).any(|copy| copy.node == node && !copy.is_outdated))
     };
     let has_path = |node: &NodeId| match &found[node] {
-        Some(paths) => paths.contains(path),
+        Some(paths) => paths.contains_key(path),
         None => is_recorded(*node),
     };
     found.keys().copied().filter(has_path).collect()
+}
+
+/// Returns the nodes with files in a path on which the service can run.
+fn nodes_with_files(tables: &Tables, spec: &ServiceSpec, found: &FoundPaths, path: &str) -> BTreeSet<NodeId> {
+    let has_files =
+        |node: &NodeId| found[node].as_ref().and_then(|paths| paths.get(path)) == Some(&PathContent::Other);
+    let is_suitable = |node: &NodeId| tables.nodes.get(*node).is_none_or(|node| fits(node, spec).is_ok());
+    found.keys().copied().filter(has_files).filter(is_suitable).collect()
+}
+
+fn has_empty_folder(found: &FoundPaths, path: &str) -> bool {
+    found.values().flatten().any(|paths| paths.get(path) == Some(&PathContent::EmptyFolder))
 }
 
 /// Returns the note for a path that no node has reported. Fails if the path would be created although one of the nodes
@@ -213,7 +233,7 @@ mod tests {
     use super::*;
 
     /// Places a service with these paths, which may be created. `nodes` contains the paths of the nodes 0 to 2, or `?` for a
-    /// node that does not respond. Returns the spec, and the suitable nodes followed by the paths that are created.
+    /// node that does not respond. An empty folder ends with `/`. Returns the spec, and the suitable nodes followed by the paths that are created.
     fn placed(
         tables: &Tables,
         paths: &str,
@@ -230,7 +250,11 @@ mod tests {
         };
         spec.mode = ServiceMode::Replicated { replicas };
         spec.task.container.mounts = paths.split(' ').map(mount).collect();
-        let has = |paths: &str| (paths != "?").then(|| paths.split(' ').map(Into::into).collect());
+        let content = |path: &str| match path.strip_suffix('/') {
+            Some(folder) => (folder.into(), PathContent::EmptyFolder),
+            None => (path.into(), PathContent::Other),
+        };
+        let has = |paths: &str| (paths != "?").then(|| paths.split(' ').map(content).collect());
         let found: FoundPaths = (0..).map(NodeId).zip(nodes.map(has)).collect();
         place(tables, &mut spec, Some(&found)).ok()?;
         let fits = |id: &u128| {
@@ -249,6 +273,9 @@ mod tests {
         let cases = [
             ("/a",    ["/a", "/a", "/a"],       Some("012")),
             ("/a",    ["/a", "", "/a"],         Some("02")),
+            ("/a",    ["/a/", "/a", "/a/"],     Some("1")),
+            ("/a",    ["/a/", "/a/", "/a/"],    Some("012")),
+            ("/data", ["/data", "", "/data/"],  Some("02")),
             ("/a",    ["", "", ""],             Some("012/a")),
             ("/a",    ["/a", "/a", "?"],        Some("01")),
             ("/a",    ["", "", "?"],            None),

@@ -9,7 +9,7 @@ use model::object::backup_target::BackupLocation;
 use model::object::data_stamp::FoundData;
 use model::object::{Node, NodeId, VolumeCopy, VolumeCopyId};
 use model::random::SystemRandom;
-use model::wire::volumes::{VolumeOrder, VolumeReport};
+use model::wire::volumes::{PathContent, VolumeOrder, VolumeReport};
 use store::{ObjectWrite, ProposedChange, Tables};
 use volume_io::NodeOrder;
 
@@ -93,9 +93,8 @@ async fn targets_on_machine(
         }
         let find = VolumeOrder::FindPaths { paths: vec![path.clone()] };
         let found = async { NodeOrder::send(control, node.id, &find).await?.next_in_time().await };
-        if found.await.map_err(|error| ApiError::conflict(error.to_string()))?
-            == VolumeReport::Paths(vec![true])
-        {
+        let found = found.await.map_err(|error| ApiError::conflict(error.to_string()))?;
+        if matches!(found, VolumeReport::Paths(contents) if contents != [PathContent::Missing]) {
             targets.insert(name.clone());
         }
     }

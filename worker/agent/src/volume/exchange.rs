@@ -15,7 +15,7 @@ use model::object::NodeId;
 use model::object::project::ProjectFolderName;
 use model::random::SystemRandom;
 use model::wire::volumes::{
-    VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeOrder, VolumeReport, VolumeTransferStart,
+    PathContent, VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeOrder, VolumeReport, VolumeTransferStart,
 };
 use system::frame::{MessageError, expect_message, write_message};
 use system::keyed_locks::KeyedLocks;
@@ -212,11 +212,15 @@ impl VolumeExchange {
         // The permit limits the number of threads that a network file system can block.
         let _turn = timeout(MESSAGE_WAIT, self.measurements.acquire()).await?;
         // A daemon that does not run as root cannot enter all folders, but the engine can.
-        let exists = |path: &String| match std::fs::metadata(path) {
-            Ok(_) => true,
-            Err(error) => error.kind() == io::ErrorKind::PermissionDenied,
+        let is_empty = |mut entries: std::fs::ReadDir| {
+            entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found"))
         };
-        let found = blocking(move || Ok(paths.iter().map(exists).collect())).await?;
+        let content = move |path: &String| match std::fs::metadata(path) {
+            Err(error) if error.kind() != io::ErrorKind::PermissionDenied => PathContent::Missing,
+            _ if std::fs::read_dir(path).is_ok_and(is_empty) => PathContent::EmptyFolder,
+            _ => PathContent::Other,
+        };
+        let found = blocking(move || Ok(paths.iter().map(content).collect())).await?;
         report(&mut order.send, &VolumeReport::Paths(found)).await
     }
 

@@ -9,6 +9,8 @@ use model::object::{
 };
 use proptest::prelude::*;
 
+use model::wire::volumes::PathContent;
+
 use super::super::host_paths::FoundPaths;
 use super::*;
 
@@ -28,7 +30,8 @@ fn placed(mounts: &[&str], records: &[(&str, u128)], nodes: [&str; 2]) -> Result
     };
     let request = json!({"Services": mounts.iter().enumerate().map(service).collect::<Vec<_>>()});
     let mut content = StackContent::from_request(STACK, serde_json::from_value(request).unwrap())?;
-    let paths = nodes.map(|paths| Some(paths.split(' ').map(Into::into).collect()));
+    let paths =
+        nodes.map(|paths| Some(paths.split(' ').map(|path| (path.into(), PathContent::Other)).collect()));
     let found: FoundPaths = (0..).map(NodeId).zip(paths).collect();
     content.place_at_host_paths(&tables, STACK, Some(&found));
     content.problems.into_result().map(|()| content.services)
