@@ -108,8 +108,11 @@ fn section(map: &YamlMap, rules: &[KeyRule], problems: &mut Problems) {
 }
 
 /// The keys that select a namespace, with their values other than `service:NAME`.
-const NAMESPACE_MODES: [(&str, &[&str]); 3] =
-    [("network_mode", &["host", "none", "bridge"]), ("pid", &["host"]), ("ipc", &["private", "shareable"])];
+const NAMESPACE_MODES: [(&str, &[&str]); 3] = [
+    ("network_mode", &["host", "none", "bridge"]),
+    ("pid", &["host"]),
+    ("ipc", &["host", "private", "shareable"]),
+];
 
 fn check_service(name: &str, service: &YamlNode, problems: &mut Problems) {
     if ["image", "build", "provider"].iter().all(|key| service.get(key).is_none()) {

@@ -147,7 +147,7 @@ pub const SERVICE: &[KeyRule] = &[
     applied("depends_on", Members(DEPENDENCY, Some(("condition", "service_started")))),
     applied("container_name", Text),
     applied("links", Texts),
-    ignored("expose", Texts),
+    applied("expose", Texts),
     ignored("attach", Flag),
     ignored("develop", Free),
     applied("profiles", Texts),

@@ -57,6 +57,10 @@ document! {
         pub cpuset_cpus: String,
         /// Uses the process namespace of the node.
         pub host_pid: bool,
+        /// Uses the IPC namespace of the node.
+        pub host_ipc: bool,
+        /// Ports such as `80/tcp`, as in `docker run --expose`.
+        pub exposed_ports: Vec<String>,
         /// Name of a runtime of the Docker Engine, as in `docker run --runtime`.
         pub oci_runtime: String,
         pub ready_check: Option<ReadyCheck>,

@@ -99,6 +99,12 @@ pub struct ContainerExtensions {
     /// Uses the process namespace of the node, as in `docker run --pid host`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub host_pid: bool,
+    /// Uses the IPC namespace of the node, as in `docker run --ipc host`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub host_ipc: bool,
+    /// Ports such as `80/tcp` that the container lists in addition to those of its image. Proxies read them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub exposed_ports: Vec<String>,
     /// Name of a runtime of the Docker Engine, as in `docker run --runtime`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub oci_runtime: String,

@@ -254,10 +254,11 @@ fn setting_of_shared_namespace(spec: &ServiceSpec) -> Option<String> {
         (!container.hosts.is_empty(), "extra hosts"),
         (container.dns.as_ref().is_some_and(|dns| *dns != Default::default()), "DNS settings"),
     ]);
-    let has_two_modes = container.extra.host_pid && policy.group.shares(SharedNamespace::Pid);
+    let has_two_modes = container.extra.host_pid && policy.group.shares(SharedNamespace::Pid)
+        || container.extra.host_ipc && policy.group.shares(SharedNamespace::Ipc);
     of_network
         .filter(|_| policy.group.shares(SharedNamespace::Network))
-        .or_else(|| has_two_modes.then(|| "the processes of the host".into()))
+        .or_else(|| has_two_modes.then(|| "a namespace of the host".into()))
 }
 
 fn first_setting(settings: &[(bool, &str)]) -> Option<String> {

@@ -184,6 +184,8 @@ pub(super) fn privileged_setting(task: &TaskSpec) -> Option<PrivilegedSetting> {
         cgroup_parent,
         cpuset_cpus: _,
         host_pid,
+        host_ipc,
+        exposed_ports: _,
         oci_runtime,
         ready: _,    // runs in the task, as its user
         pre_stop: _, // runs in the task, as its user
@@ -204,6 +206,7 @@ pub(super) fn privileged_setting(task: &TaskSpec) -> Option<PrivilegedSetting> {
         (has_options,                   "ContainerSpec.SecurityOpt",   "security options can weaken the isolation from the node"),
         (!cgroup_parent.is_empty(),     "ContainerSpec.CgroupParent",  "another control group can belong to the node"),
         (*host_pid,                     "ContainerSpec.HostPid",       "the process namespace of the node gives access to its processes"),
+        (*host_ipc,                     "ContainerSpec.HostIpc",       "the IPC namespace of the node gives access to the shared memory of its processes"),
         (!oci_runtime.is_empty(),       "ContainerSpec.OciRuntime",    "another runtime can weaken the isolation from the node"),
         (on_host_network,               "TaskTemplate.Networks",       "the host network gives access to services that only the node itself may use"),
         (is_process,                    "TaskTemplate.Runtime",        "a process task shares the network, the devices and the processes of its node"),

@@ -64,6 +64,7 @@ pub const KINDS: &[ServiceKind] = &[
     kind("built",       &[VersionIn("/version")],         "build: built", "replicas: 1"),
     // The program runs its scripts from this folder.
     kind("settings",    &[],                     "tmpfs: ['/www:exec'], shm_size: 1m", "replicas: 1"),
+    kind("follower",    &[],                     "depends_on: {health: {condition: service_healthy, restart: true}}, expose: [80]", "replicas: 1"),
     // Clients reach the member through the port of its main service.
     kind("group",       &[],                     "", "replicas: 1"),
     kind("member",      &[Unpublished],          "network_mode: 'service:group'", ""),

@@ -322,6 +322,7 @@ fn write_extra(out: &mut String, template: &TaskSpec, container: &ContainerSpec)
         ("Cgroup Parent:\t", container.cgroup_parent.clone()),
         ("CPU Set:\t", container.cpuset_cpus.clone()),
         ("PID Mode:\t", if container.host_pid { "host".into() } else { String::new() }),
+        ("IPC Mode:\t", if container.host_ipc { "host".into() } else { String::new() }),
         ("OCI Runtime:\t", container.oci_runtime.clone()),
         ("Pre-stop:\t", container.pre_stop.join(" ")),
     ];

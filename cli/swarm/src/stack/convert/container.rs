@@ -47,6 +47,8 @@ pub fn spec(stack: &StackContext<'_>, service: StackValue<'_>, image: String) ->
         cgroup_parent: service.text("cgroup_parent"),
         cpuset_cpus: service.text("cpuset"),
         host_pid: service.text("pid") == "host",
+        host_ipc: service.text("ipc") == "host",
+        exposed_ports: service.parsed_items("expose", ports::exposed),
         oci_runtime: service.text("runtime"),
         ..ContainerSpec::default()
     };

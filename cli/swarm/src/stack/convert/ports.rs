@@ -13,6 +13,8 @@ pub fn endpoint(service: StackValue<'_>) -> EndpointSpec {
     let mut ports: Vec<Port> = service.items("ports").map(port).collect();
     // Uses the same order as Docker's client, so that both create the same spec.
     ports.sort_by(|left, right| sort_key(left).cmp(&sort_key(right)));
+    // Files list a port twice for `0.0.0.0` and `[::]`. Nodes always listen on both.
+    ports.dedup_by(|one, other| one.published_port != 0 && one == other);
     let mode =
         service.section("deploy").parsed("endpoint_mode", |mode| mode.to_lowercase().parse::<EndpointMode>());
     EndpointSpec { mode: mode.map(|mode| mode.to_string()).unwrap_or_default(), ports }
@@ -30,6 +32,14 @@ fn port(port: StackValue<'_>) -> Port {
         published_port: number("published"),
         publish_mode: port.word::<PublishMode>("mode"),
     }
+}
+
+/// Converts an entry of `expose`. Its first port represents a range, because proxies select the lowest port.
+pub fn exposed(text: &str) -> Result<String, &'static str> {
+    let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+    let first = range.split_once('-').map_or(range, |(first, _)| first).parse::<u16>().ok();
+    let port = first.zip(protocol.to_lowercase().parse::<PortProtocol>().ok());
+    port.map(|(port, protocol)| format!("{port}/{protocol}")).ok_or("write a port such as `80` or `53/udp`")
 }
 
 fn sort_key(port: &Port) -> (u32, u32, &str, &str) {

@@ -11,7 +11,8 @@ applied: dns_search extra_hosts credential_spec env_file label_file dns_opt grou
 applied: secrets configs networks network_mode restart depends_on container_name links profiles extends platform
 applied: scale cpus mem_limit mem_reservation pids_limit security_opt deploy memswap_limit mem_swappiness cpuset
 applied: privileged devices gpus cgroup_parent build runtime pid
-ignored: expose attach develop
+applied: expose
+ignored: attach develop
 warning: pull_policy pull_refresh_after
 warning: cpu_count cpu_percent cpu_shares cpu_quota cpu_period cpu_rt_period cpu_rt_runtime blkio_config
 warning: storage_opt oom_kill_disable domainname mac_address annotations external_links

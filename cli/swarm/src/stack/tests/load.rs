@@ -339,7 +339,7 @@ compose.yaml:4:5: unknown key `prots`. Did you mean `ports`?
         ("volumes: ['a:b']",          "4:15: the target of the mount `a:b` must be an absolute path"),
         ("volumes: ['/a:b']",         "4:15: the target of the mount `/a:b` must be an absolute path"),
         ("deploy: {replicas: many}",  "4:24: `replicas` must be a number, but is a string"),
-        ("ipc: host",                 "4:10: `ipc: host` is not supported: "),
+        ("ipc: none",                 "4:10: `ipc: none` is not supported: "),
         ("pid: service:db",           "4:5: the service `web` uses `db`, which is not defined in `services`"),
         ("network_mode: container:a", "4:19: `network_mode: container:a` is not supported"),
         ("networks: [back]",          "4:16: the service `web` uses `back`, which is not defined in `networks`"),

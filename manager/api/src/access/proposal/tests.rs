@@ -61,6 +61,7 @@ fn settings_that_can_give_root_on_a_node_are_privileged() {
         (container("SecurityOpt", json!(["no-new-privileges=false"])),    "ContainerSpec.SecurityOpt"),
         (container("SecurityOpt", json!(["no-new-privileges"])),          ""),
         (container("HostPid", json!(true)),                               "ContainerSpec.HostPid"),
+        (container("HostIpc", json!(true)),                               "ContainerSpec.HostIpc"),
         (container("OciRuntime", json!("nvidia")),                        "ContainerSpec.OciRuntime"),
         (container("CgroupParent", json!("/")),                           "ContainerSpec.CgroupParent"),
         (networks("host"),                                                "TaskTemplate.Networks"),

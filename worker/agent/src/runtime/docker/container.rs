@@ -8,6 +8,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use model::object::TaskSpec;
 use model::object::container::HealthCheck;
 use model::object::lifecycle::RestartCondition;
 use model::object::resources::GenericStock;
+use model::policy::group::SharedNamespace;
 
 use super::host::{host, port_name};
 use super::names::labels;
@@ -56,10 +58,17 @@ pub fn container(
             .stop_grace_period
             .map(|grace| i64::try_from(whole_seconds(grace)).unwrap_or(i64::MAX)),
         healthcheck: spec.health.as_ref().map(health),
-        exposed_ports: some_list(&setup.ports.iter().map(port_name).collect::<Vec<_>>()),
+        exposed_ports: some_list(&exposed_ports(setup)),
         host_config: Some(host(setup, files, resolver)?),
         ..ContainerCreateBody::default()
     })
+}
+
+fn exposed_ports(setup: &TaskSetup) -> Vec<String> {
+    // The engine rejects exposed ports for a container in the network of another one.
+    let has_network = !setup.service_labels.policy().group.shares(SharedNamespace::Network);
+    let listed = setup.spec.container.extra.exposed_ports.iter().filter(|_| has_network).cloned();
+    setup.ports.iter().map(port_name).chain(listed).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Returns `true` if the task is never restarted, such as a task of `swarm run -i`. The input of such a task closes

@@ -65,6 +65,7 @@ pub fn host(
         cgroup_parent: some_text(&extra.cgroup_parent),
         cpuset_cpus: some_text(&extra.cpuset_cpus),
         pid_mode: extra.host_pid.then(|| "host".into()),
+        ipc_mode: extra.host_ipc.then(|| "host".into()),
         runtime: some_text(&extra.oci_runtime),
         ulimits: ulimits(spec),
         ..HostConfig::default()

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use model::object::container_networks::{
     ATTACHMENT_LABEL as ATTACHMENT, NODE_NETWORK_PREFIX, TASK_ID_LABEL as TASK_ID,
 };
+use model::object::stack::STACK_LABEL;
 use model::object::{NodeId, TaskId};
 
 use super::{metadata, sandbox};
@@ -18,6 +19,10 @@ const TASK_NAME: &str = "com.docker.swarm.task.name";
 const NODE_ID: &str = "com.docker.swarm.node.id";
 const SERVICE_ID: &str = "com.docker.swarm.service.id";
 const SERVICE_NAME: &str = "com.docker.swarm.service.name";
+/// Tools such as Traefik recognize the replicas of a service by these two labels. Docker Compose does not take such a
+/// container for its own, because further labels are missing.
+const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 /// Label of containers on cluster networks: their addresses on these networks.
 const ADDRESSES: &str = "swarm.addresses";
 /// Label of a volume with the stack whose sandboxed task has created the volume.
@@ -29,6 +34,11 @@ const METADATA_BLOCKED: &str = "swarm.metadata-blocked";
 pub fn labels(setup: &TaskSetup) -> HashMap<String, String> {
     let mut labels: HashMap<String, String> =
         setup.spec.container.labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
+    if let Some(stack) = labels.get(STACK_LABEL).cloned() {
+        let service = setup.service_name.strip_prefix(&format!("{stack}_")).unwrap_or(&setup.service_name);
+        labels.entry(COMPOSE_SERVICE.into()).or_insert(service.into());
+        labels.entry(COMPOSE_PROJECT.into()).or_insert(stack);
+    }
     labels.extend([
         (TASK.into(), String::new()),
         (TASK_ID.into(), setup.task.to_string()),

@@ -133,6 +133,8 @@ fn unsupported_settings(spec: &TaskSpec) -> Vec<&'static str> {
         cgroup_parent,
         cpuset_cpus,
         host_pid: _, // always the case
+        host_ipc: _, // always the case
+        exposed_ports: _,
         oci_runtime,
         ready: _,    // checked by the daemon
         pre_stop: _, // run by the daemon

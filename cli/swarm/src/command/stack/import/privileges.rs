@@ -14,7 +14,7 @@ use super::project::ProjectContainer;
 pub fn of_service<'a>(spec: &ServiceSpec, binds: impl Iterator<Item = &'a str>) -> BTreeSet<String> {
     let Some(container) = &spec.task_template.container_spec else { return BTreeSet::new() };
     let on_host = spec.task_template.networks.iter().any(|network| network.target == "host");
-    let mut found = flags(container.privileged, container.host_pid, on_host);
+    let mut found = flags([container.privileged, container.host_pid, container.host_ipc, on_host]);
     found.extend(container.capability_add.iter().map(|name| capability(name)));
     found.extend(container.devices.iter().map(|device| format!("devices: {}", device.path_on_host)));
     found.extend(container.security_opt.iter().filter_map(|option| security_option(option)));
@@ -25,8 +25,8 @@ pub fn of_service<'a>(spec: &ServiceSpec, binds: impl Iterator<Item = &'a str>) 
 pub fn of_container(container: &ProjectContainer) -> BTreeSet<String> {
     let host = &container.host_config;
     let list = |name: &str| host[name].as_array().into_iter().flatten();
-    let mut found =
-        flags(host["Privileged"] == true, host["PidMode"] == "host", host["NetworkMode"] == "host");
+    let [pid, ipc, network] = ["PidMode", "IpcMode", "NetworkMode"].map(|mode| host[mode] == "host");
+    let mut found = flags([host["Privileged"] == true, pid, ipc, network]);
     found.extend(list("CapAdd").filter_map(Value::as_str).map(capability));
     found.extend(
         list("Devices").filter_map(|device| Some(format!("devices: {}", device["PathOnHost"].as_str()?))),
@@ -38,10 +38,9 @@ pub fn of_container(container: &ProjectContainer) -> BTreeSet<String> {
     found
 }
 
-fn flags(is_privileged: bool, host_pid: bool, host_network: bool) -> BTreeSet<String> {
-    let flags =
-        [(is_privileged, "privileged: true"), (host_pid, "pid: host"), (host_network, "network_mode: host")];
-    flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text.into()).collect()
+fn flags(are_set: [bool; 4]) -> BTreeSet<String> {
+    let texts = ["privileged: true", "pid: host", "ipc: host", "network_mode: host"];
+    are_set.into_iter().zip(texts).filter(|(is_set, _)| *is_set).map(|(_, text)| text.into()).collect()
 }
 
 fn capability(name: &str) -> String {

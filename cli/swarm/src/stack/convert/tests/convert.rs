@@ -80,6 +80,8 @@ fn settings_that_docker_stacks_ignore_are_applied() {
         container("group_add: [audio, 44]",          "Groups",       json!(["audio", "44"])),
         container("dns_opt: ndots:1",                "DNSConfig",    json!({"Options": ["ndots:1"]})),
         container("cpuset: 0-1",                     "CpusetCpus",   json!("0-1")),
+        container("ipc: host",                       "HostIpc",      json!(true)),
+        container("expose: [80, 7-9/udp]",           "ExposedPorts", json!(["80/tcp", "7/udp"])),
         container("pid: host",                       "HostPid",      json!(true)),
         container("runtime: runsc",                  "OciRuntime",   json!("runsc")),
         container("cgroup_parent: /x",               "CgroupParent", json!("/x")),

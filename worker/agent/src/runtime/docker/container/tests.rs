@@ -123,6 +123,8 @@ fn each_spec_field_is_converted_to_json() {
         (extra(ContainerExtensions { devices: vec![DeviceMapping { host: "/a".into(), container: "/b".into(), permissions: "r".into() }], ..ContainerExtensions::default() }), "/HostConfig/Devices/0/PathInContainer", json!("/b")),
         (extra(ContainerExtensions { shm_bytes: 64, ..ContainerExtensions::default() }), "/HostConfig/ShmSize", json!(64)),
         (extra(ContainerExtensions { cgroup_parent: "/p".into(), ..ContainerExtensions::default() }), "/HostConfig/CgroupParent", json!("/p")),
+        (extra(ContainerExtensions { host_ipc: true, ..ContainerExtensions::default() }), "/HostConfig/IpcMode", json!("host")),
+        (extra(ContainerExtensions { exposed_ports: vec!["80/tcp".into()], ..ContainerExtensions::default() }), "/ExposedPorts", json!({"80/tcp": {}})),
         (extra(ContainerExtensions { host_pid: true, ..ContainerExtensions::default() }), "/HostConfig/PidMode", json!("host")),
         (extra(ContainerExtensions { oci_runtime: "runsc".into(), ..ContainerExtensions::default() }), "/HostConfig/Runtime", json!("runsc")),
         (extra(ContainerExtensions { cpuset_cpus: "0-1".into(), ..ContainerExtensions::default() }), "/HostConfig/CpusetCpus", json!("0-1")),
@@ -301,6 +303,18 @@ fn resources_are_converted_for_engine() {
             (json!(500_000_000), json!(9), json!(0))
         );
     }
+}
+
+#[test]
+fn containers_of_a_stack_have_the_labels_of_compose() {
+    let mut setup =
+        of(ContainerSpec { labels: map(&[("com.docker.stack.namespace", "shop")]), ..Default::default() });
+    setup.service_name = "shop_web".into();
+    let labels = crate::runtime::docker::names::labels(&setup);
+    assert_eq!(
+        [&labels["com.docker.compose.project"], &labels["com.docker.compose.service"]],
+        ["shop", "web"]
+    );
 }
 
 #[test]
