@@ -25,6 +25,8 @@ pub enum Exclusion {
     OfSlot(LocalData, String),
     /// This service shares data with the task, and cannot run on the node.
     UnsuitableFor(String),
+    /// The cluster has no record of the copy on the node, and cannot tell whether it is the current one.
+    Unrecorded(LocalData),
 }
 
 /// The slot that looks for its copy of the data.
@@ -114,6 +116,13 @@ impl<'a> CopySearch<'a> {
                 sorted.nodes = self.nodes_with_foreign_data(data);
             }
         }
+        if copies.is_empty() && self.slot <= 1 && !may_be_lost {
+            let doubtful = self.doubtful_nodes(&unrecorded, &sorted.nodes);
+            sorted.excluded.extend(doubtful.iter().map(|node| (*node, Exclusion::Unrecorded(data.clone()))));
+            if !doubtful.is_empty() {
+                sorted.nodes = doubtful;
+            }
+        }
         for (node, stamp) in &unrecorded {
             if has_own_copy && self.excludes(stamp.slot, may_be_lost) {
                 let owner = format!("{}.{}", own.0, stamp.slot);
@@ -142,6 +151,27 @@ impl<'a> CopySearch<'a> {
                 .retain(|node| is_in_use(self.tables, *node) || awaits_return(self.tables, data, *node));
         }
         sorted
+    }
+
+    /// Returns the nodes among which a user must choose: if the `selected` ones have different data, or if only a standby copy or
+    /// the source of a move is left. This happens when machines with data form a new cluster.
+    fn doubtful_nodes(
+        &self,
+        stamps: &BTreeMap<NodeId, DataStamp>,
+        selected: &BTreeSet<NodeId>,
+    ) -> BTreeSet<NodeId> {
+        let is_suitable =
+            |node: &NodeId| self.tables.nodes.get(*node).is_some_and(|node| fits(node, self.spec).is_ok());
+        if selected.is_empty() {
+            return stamps
+                .iter()
+                .filter(|(_, stamp)| stamp.is_retired && stamp.slot <= 1)
+                .map(|(node, _)| *node)
+                .collect();
+        }
+        let rivals = stamps.iter().filter(|(node, _)| selected.contains(node) && is_suitable(node));
+        let identities: BTreeSet<u64> = rivals.map(|(_, stamp)| stamp.identity).collect();
+        if identities.len() > 1 { selected.clone() } else { BTreeSet::new() }
     }
 
     /// Returns the suitable nodes on which another program, such as Docker Compose, has filled the volume. If the task
@@ -270,5 +300,42 @@ mod tests {
         let sorted = search.sort(&data, std::iter::empty());
         assert_eq!(sorted.nodes, BTreeSet::new());
         assert_eq!(Vec::from_iter(sorted.excluded.into_keys()), [NodeId(2), NodeId(3)]);
+    }
+
+    #[test]
+    fn task_waits_unless_the_unrecorded_copies_have_one_current_state() {
+        let data = LocalData::Volume("data".into());
+        #[rustfmt::skip]
+        let cases: [(&[_], _, _); 4] = [ // identity of each copy and whether it is retired, nodes, excluded nodes
+            (&[(7, false)],             1, 0),
+            (&[(7, false), (7, true)],  1, 0),
+            (&[(7, true)],              1, 1),
+            (&[(7, false), (8, false)], 2, 2),
+        ];
+        for (stamps, nodes, excluded) in cases {
+            let mut view = TestView::new(1, 1);
+            for (node, &(identity, is_retired)) in (1..).zip(stamps) {
+                view.node(node, |node| {
+                    let description = node.description.as_mut().unwrap();
+                    description.runtimes = vec!["docker".into()];
+                    description
+                        .inventory
+                        .volumes
+                        .insert("data".into(), DataStamp { identity, generation: 1, is_retired, slot: 1 });
+                });
+            }
+            let service =
+                Service::new(model::object::ServiceId(1), ServiceSpec::default(), Default::default());
+            let search = CopySearch {
+                tables: &view.tables,
+                service: &service,
+                spec: service.spec(),
+                slot: 1,
+                joins_others: true,
+                is_exclusive: true,
+            };
+            let sorted = search.sort(&data, std::iter::empty());
+            assert_eq!((sorted.nodes.len(), sorted.excluded.len()), (nodes, excluded), "{stamps:?}");
+        }
     }
 }
