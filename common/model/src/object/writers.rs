@@ -10,7 +10,11 @@ use super::registry::without_tag;
 use super::stack::STACK_LABEL;
 use super::volume::names_in_slot;
 use super::{LocalData, ServiceId, ServiceMode, ServiceSpec, TaskSpec};
-use crate::policy::data::{Writers, setting_of_data};
+use crate::policy::data::{Writers, setting_of_data, setting_of_mount};
+
+/// Servers whose images start them by default, so that the specs of their services do not name them.
+const DATABASE_PROGRAMS: [&str; 7] =
+    ["etcd", "mariadbd", "mongod", "mysqld", "postgres", "redis-server", "valkey-server"];
 
 /// Returns the named volumes and the folders to which the task of a slot writes, including shared storage.
 ///
@@ -37,7 +41,28 @@ pub fn mounted_for_writing(spec: &ServiceSpec, service: ServiceId, slot: u64) ->
         | MountKind::Image => None,
     };
     let writable = spec.task.container.mounts.iter().filter(|mount| !mount.read_only);
-    names_in_slot(writable.filter_map(data).collect(), spec, service, slot)
+    let has_one_writer = |mount: &&Mount| {
+        setting_of_mount(mount, &spec.labels, |policy| policy.data.writers) != Some(Writers::Many)
+    };
+    let bound = writable.clone().filter(has_one_writer).filter_map(bound_folder);
+    names_in_slot(writable.filter_map(data).chain(bound).collect(), spec, service, slot)
+}
+
+/// Returns the folder of a volume with the option `o: bind`. Volumes with different names can stand for the same folder.
+fn bound_folder(mount: &Mount) -> Option<LocalData> {
+    let options = &mount.volume.as_ref()?.driver.as_ref()?.options;
+    options.get("o")?.split(',').find(|option| matches!(*option, "bind" | "rbind"))?;
+    host_folder(options.get("device")?)
+}
+
+/// Returns `true` if a job with the image of a server seems to start this server, instead of a tool.
+pub fn has_command_of_server(job: &ServiceSpec, server: &ServiceSpec) -> bool {
+    let [job, server] = [&job.task.container, &server.task.container];
+    let program = job.command.iter().chain(&job.args).next().and_then(|path| path.rsplit('/').next());
+    let repeats_arguments =
+        job.args.is_empty() || !server.args.is_empty() && job.args.starts_with(&server.args);
+    job.command == server.command && repeats_arguments
+        || program.is_some_and(|name| DATABASE_PROGRAMS.contains(&name))
 }
 
 /// Returns `true` if the user has declared that both services share the data: in one stack, or with a label.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use model::object::mount_groups::paths_overlap;
-use model::object::writers::{is_same_server, may_share, mounted_for_writing, written_data};
+use model::object::writers::{
+    has_command_of_server, is_same_server, may_share, mounted_for_writing, written_data,
+};
 use model::object::{LocalData, Service, ServiceSpec};
 use model::policy::data::WRITERS_LABEL;
 use store::{ObjectWrite, ProposedChange, Tables};
@@ -27,11 +29,7 @@ pub fn check_change(tables: &Tables, change: &ProposedChange) -> Result<(), ApiE
 fn check_one_off(tables: &Tables, job: &Service) -> Result<(), ApiError> {
     let spec = job.spec();
     let own = mounted_for_writing(spec, job.id, 1);
-    let has_command_of = |server: &ServiceSpec| {
-        let [job, server] = [&spec.task.container, &server.task.container];
-        job.command == server.command && (job.args.is_empty() || job.args == server.args)
-    };
-    for server in rivals(tables, spec).filter(|server| has_command_of(server.spec())) {
+    for server in rivals(tables, spec).filter(|server| has_command_of_server(spec, server.spec())) {
         if let Some(data) = overlapping(&own, server).find(|data| !may_share(spec, server.spec(), data)) {
             return Err(ApiError::conflict(format!(
                 "cannot write to the {data}, because this task would start a second server next to {}, which can \
@@ -122,11 +120,14 @@ mod tests {
     #[test]
     fn one_off_task_never_runs_the_command_of_a_server_on_its_data() {
         #[rustfmt::skip]
-        let cases: [(u64, &[&str], &[&str], bool); 5] = [ // replicas and arguments of the server, arguments of the job, is accepted
+        let cases: [(u64, &[&str], &[&str], bool); 8] = [ // replicas and arguments of the server, arguments of the job, is accepted
             (1, &[],        &[],        false),
             (1, &["serve"], &[],        false),
             (1, &["serve"], &["serve"], false),
             (1, &["serve"], &["ls"],    true),
+            (1, &["serve"], &["serve", "-v"], false),
+            (1, &[],        &["/bin/postgres"], false),
+            (1, &[],        &["psql"],  true),
             (0, &[],        &[],        true),
         ];
         let with = |id, mode, args: &[&str]| {
@@ -140,6 +141,27 @@ mod tests {
             tables.set(ServiceId(1), Some(Arc::new(with(1, ServiceMode::Replicated { replicas }, server))));
             let change = ProposedChange::Service(ObjectWrite::create(with(2, ServiceMode::GlobalJob, job)));
             assert_eq!(check_change(&tables, &change).is_ok(), is_accepted, "{replicas} {server:?} {job:?}");
+        }
+    }
+
+    #[test]
+    fn volumes_that_bind_the_same_folder_are_the_same_data() {
+        use model::object::container::DriverConfig;
+        let bound = |id: u128, folder: &str| {
+            let mut spec = ServiceSpec::clone(service(id, ("db", 0, "/a")).spec());
+            let options =
+                [("o", "bind"), ("device", folder)].map(|(name, value)| (name.into(), value.into())).into();
+            let mount = &mut spec.task.container.mounts[0];
+            mount.source = format!("data{id}");
+            mount.volume.get_or_insert_default().driver =
+                Some(DriverConfig { name: "local".into(), options });
+            Service::new(ServiceId(id), spec, Timestamp::default())
+        };
+        let mut tables = Tables::default();
+        tables.set(ServiceId(1), Some(Arc::new(bound(1, "/srv/db"))));
+        for (folder, is_accepted) in [("/srv/db/", false), ("/srv/other", true)] {
+            let change = ProposedChange::Service(ObjectWrite::create(bound(2, folder)));
+            assert_eq!(check_change(&tables, &change).is_ok(), is_accepted, "{folder}");
         }
     }
 

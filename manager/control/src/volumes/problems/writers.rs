@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::engine_api::problem::{Problem, ProblemSeverity};
-use model::object::writers::{is_same_server, may_share, mounted_for_writing, written_data};
+use model::object::writers::{
+    has_command_of_server, is_same_server, may_share, mounted_for_writing, written_data,
+};
 use model::object::{LocalData, NodeId, Service, Task, TaskState};
 use model::policy::data::WRITERS_LABEL;
 use model::time::Timestamp;
@@ -84,13 +86,13 @@ pub(crate) fn foreign_servers(view: &ProblemView<'_>) -> Vec<Problem> {
 /// Returns `false` if the services run different programs, have declared that they share the data, or if one is
 /// a job with another command.
 fn is_second_server(first: &Service, second: &Service, data: &LocalData) -> bool {
-    let runs_once =
-        [first, second].iter().any(|service| written_data(service.spec(), service.id, 1).is_empty());
-    let [one, other] = [first, second].map(|service| &service.spec().task.container);
-    let has_same_command = one.command == other.command && one.args == other.args;
+    let is_tool = |job: &Service, server: &Service| {
+        written_data(job.spec(), job.id, 1).is_empty() && !has_command_of_server(job.spec(), server.spec())
+    };
     is_same_server(first.spec(), second.spec())
         && !may_share(first.spec(), second.spec(), data)
-        && (!runs_once || has_same_command)
+        && !is_tool(first, second)
+        && !is_tool(second, first)
 }
 
 #[cfg(test)]
