@@ -74,9 +74,14 @@ fn no_leader(view: &ProblemView<'_>) -> Option<Problem> {
         let missing = voters().filter(|member| !is_reachable(member));
         let hostnames =
             missing.filter_map(|member| Some(view.tables.hostname_or_id(member.node_id.parse().ok()?)));
+        // Gossip tolerates longer round trips than Raft.
+        let all_run =
+            voters().all(|member| member.node_id.parse().is_ok_and(|node| (view.is_reachable)(node)));
+        let delay =
+            if all_run { " If their round trips exceed 200 ms, see `swarm help operating`." } else { "" };
         let effect = format!(
             "Changes are refused until {quorum} managers can be reached. Start the daemons of these managers, or check \
-             the network: {}.",
+             the network: {}.{delay}",
             hostnames.collect::<Vec<_>>().join(", ")
         );
         let summary = format!("No leader: {reachable} of {total} managers can be reached");
