@@ -1,17 +1,20 @@
 //! Describes this machine to the managers: hostname, platform and resources. The caller provides the part about the
 //! container engine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use model::object::data_stamp::DataInventory;
 use model::object::node::{EngineDescription, NodeResources, NodeTlsInfo};
 use model::object::resources::GenericStock;
-use model::object::{FeatureLevel, NodeDescription};
+use model::object::{Cidr, FeatureLevel, NodeDescription};
 use model::program;
 use system::platform;
+use traffic::bridges::is_interface_of_node;
 
 /// Maximum number of folders with network file systems that a node reports.
 const NETWORK_FOLDERS_MAX: usize = 64;
+const ROUTED_SUBNETS_MAX: usize = 64;
 
 /// The parts of a node's description that [`describe`] cannot determine itself.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +48,7 @@ pub fn describe(provided: ProvidedDescription) -> NodeDescription {
         runtimes: provided.runtimes,
         problems: Vec::new(),
         network_folders: mounted_network_folders(),
+        routed_subnets: routed_subnets(&std::fs::read_to_string("/proc/net/route").unwrap_or_default()),
         inventory: DataInventory::default(),
         reverted_raft_id: None,
         entry: Default::default(),
@@ -69,6 +73,24 @@ fn nano_cpus() -> i64 {
 /// Returns the memory of the machine, or 0 if it is unknown.
 pub(crate) fn memory_bytes() -> i64 {
     std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| memory_total(&text)).unwrap_or_default()
+}
+
+/// Returns the subnets in the text of `/proc/net/route`, except for default routes and the bridges of containers.
+fn routed_subnets(text: &str) -> Vec<Cidr> {
+    let subnet = |line: &str| {
+        let [interface, destination, _, _, _, _, _, mask, ..] =
+            line.split_whitespace().collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        let is_bridge =
+            interface == "docker0" || interface.starts_with("br-") || is_interface_of_node(interface);
+        let address = Ipv4Addr::from(u32::from_str_radix(destination, 16).ok()?.to_ne_bytes());
+        let length = u32::from_str_radix(mask, 16).ok()?.count_ones() as u8;
+        // VPNs replace the default route with two routes of length 1.
+        Cidr::around(address.into(), length).filter(|_| length >= 8 && !is_bridge)
+    };
+    text.lines().filter_map(subnet).collect::<BTreeSet<_>>().into_iter().take(ROUTED_SUBNETS_MAX).collect()
 }
 
 pub(crate) fn mounted_network_folders() -> Vec<String> {
@@ -146,5 +168,14 @@ mod tests {
         for odd in ["", "MemTotal: lots", "MemTotal: 9223372036854775807 kB"] {
             assert_eq!(memory_total(odd), None, "{odd}");
         }
+    }
+
+    #[test]
+    fn routes_to_other_machines_are_reported() {
+        let text = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT
+            eth0    00000000 010200C0 0003 0 0 0 00000000 0 0 0
+            docker0 000011AC 00000000 0001 0 0 0 0000FFFF 0 0 0
+            wg0     0002000A 00000000 0001 0 0 0 00FFFFFF 0 0 0";
+        assert_eq!(routed_subnets(text), ["10.0.2.0/24".parse().unwrap()]);
     }
 }

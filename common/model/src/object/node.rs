@@ -225,6 +225,9 @@ pub struct NodeDescription {
     pub problems: Vec<NodeProblem>,
     /// Folders on which network file systems are mounted. Tasks with data there can run on other nodes, too.
     pub network_folders: Vec<String>,
+    /// Subnets for which the machine has routes, such as those of a VPN. A cluster network would hide their hosts from tasks.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub routed_subnets: Vec<super::Cidr>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub inventory: DataInventory,
     /// Raft ID under which this manager has lost data that it had acknowledged. The manager needs a new Raft ID to vote
@@ -277,6 +280,8 @@ pub enum NodeProblemKind {
     ClosedOutput,
     /// The Docker Engine is also a node of Docker's Swarm mode.
     DockerSwarmMode,
+    /// The node does not have the address to which a published port is restricted. Another node may have it.
+    PortAddress(PortProtocol, u16),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -554,6 +554,7 @@ fn node(number: u8, role: NodeRole, hostname: &str, state: NodeState) -> Node {
             runtimes: vec!["process".into()],
             problems: Vec::new(),
             network_folders: Vec::new(),
+            routed_subnets: Vec::new(),
             inventory: Default::default(),
             reverted_raft_id: None,
         }),

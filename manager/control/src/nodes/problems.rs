@@ -19,6 +19,7 @@ use model::time::Timestamp;
 use store::Tables;
 
 use crate::problems::ProblemView;
+use crate::services::start::allocate::NARROW_ROUTE_LENGTH;
 
 /// Maximum number of problems that are shown for one node. Only a compromised node reports more.
 const NODE_PROBLEMS_MAX: usize = 2 * MESH_PROBLEMS_MAX;
@@ -42,6 +43,7 @@ pub fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
                 problems.extend(old_certificate(view, node));
                 problems.extend(lagging_manager(view, node));
                 problems.extend(reported(view.tables, node));
+                problems.extend(hidden_route(view.tables, node));
             }
         }
     }
@@ -225,7 +227,10 @@ fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Prob
     let reported = node.description.iter().flat_map(|description| &description.problems);
     reported.take(NODE_PROBLEMS_MAX).filter_map(|reported| {
         let (kind, severity) = match reported.kind {
-            NodeProblemKind::Port(..) | NodeProblemKind::ImageCopy(_) | NodeProblemKind::UncheckedConnect => {
+            NodeProblemKind::Port(..)
+            | NodeProblemKind::PortAddress(..)
+            | NodeProblemKind::ImageCopy(_)
+            | NodeProblemKind::UncheckedConnect => {
                 return None;
             }
             NodeProblemKind::TrafficLimit => ("limit-exhausted", ProblemSeverity::Warning),
@@ -250,6 +255,32 @@ fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Prob
             _ => String::new(),
         };
         Some(Problem { severity, summary, subject, ..problem(tables, node, kind, since) })
+    })
+}
+
+/// The node redirects the addresses of its tasks' networks to the mesh, for all of its tasks.
+fn hidden_route(tables: &Tables, node: &Node) -> Option<Problem> {
+    let routes = node
+        .description
+        .as_ref()?
+        .routed_subnets
+        .iter()
+        .filter(|route| route.length() >= NARROW_ROUTE_LENGTH);
+    let tasks = tables.tasks_on_node(node.id).filter(|task| task.is_on_node());
+    let networks = tasks
+        .flat_map(|task| task.addresses.iter().flatten())
+        .filter(|(id, _)| Some(*id) != tables.ingress());
+    let (network, route) = networks.filter_map(|(id, _)| tables.networks.get(*id)).find_map(|network| {
+        let route =
+            routes.clone().find(|route| network.subnets.iter().any(|own| own.subnet.overlaps(route)))?;
+        Some((network, route))
+    })?;
+    Some(Problem {
+        summary: format!("The network {} overlaps with its route to {route}", network.spec.name),
+        effect: "Tasks on this node cannot reach the machines with addresses of this network. Create the network again, with \
+                 another `--subnet`."
+            .into(),
+        ..problem(tables, node, "route-hidden", network.meta.created_at)
     })
 }
 

@@ -155,7 +155,7 @@ async fn open_published(
         let is_of_task = inner.agent.host_ports().iter().any(|own| (own.protocol, own.published) == key);
         let Err(error) = inner.listeners.open(id, || Ok(vec![bind().inspect(mark)?])) else { break None };
         if error.kind() != io::ErrorKind::AddrInUse {
-            inner.problems.set_port(opening, Some(explain_error(&inner, &error, opening)));
+            report_error(&inner, &error, opening);
         } else if let Some(holder) = find_holder(&inner, opening, address).await {
             if !holder.is_lasting(last_holder.replace(holder.clone()).as_ref()) {
                 tokio::time::sleep(MESH_LISTEN_RETRY_MIN).await;
@@ -247,13 +247,15 @@ fn explain_holder(inner: &MeshState, opening: PublishedPort, holder: &str, users
     )
 }
 
-fn explain_error(inner: &MeshState, error: &io::Error, opening: PublishedPort) -> String {
+fn report_error(inner: &MeshState, error: &io::Error, opening: PublishedPort) {
     let name = holder::port_name(opening.protocol, opening.port);
-    let node = &inner.agent.shared.local_node().hostname;
+    let start = format!("port {name} is not published on node {}", inner.agent.shared.local_node().hostname);
     match (error.kind(), opening.address) {
-        (io::ErrorKind::AddrNotAvailable, Some(address)) => format!(
-            "port {name} is not published on node {node}: the node does not have the address {address} of the label {HOST_IP_LABEL}"
-        ),
-        _ => format!("port {name} is not published on node {node}: {error}"),
+        (io::ErrorKind::AddrNotAvailable, Some(address)) => {
+            let text =
+                format!("{start}: the node does not have the address {address} of the label {HOST_IP_LABEL}");
+            inner.problems.set_missing_address(opening, text);
+        }
+        _ => inner.problems.set_port(opening, Some(format!("{start}: {error}"))),
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct ProblemTracker(watch::Sender<MeshProblems>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MeshProblems {
     /// Published ports on which this node cannot listen, each with the reason.
-    ports: BTreeMap<PublishedPort, String>,
+    ports: BTreeMap<PublishedPort, NodeProblem>,
     tasks: Vec<String>,
     firewall: Vec<NodeProblem>,
     /// Problems with the traffic process and its connections to other nodes.
@@ -38,10 +38,7 @@ pub(super) enum TrafficProblem {
 impl MeshProblems {
     /// Returns the problems in the form that is sent to the managers, at most `MESH_PROBLEMS_MAX`.
     pub fn reported(&self) -> Vec<NodeProblem> {
-        let ports = self.ports.iter().map(|(PublishedPort { protocol, port, .. }, text)| NodeProblem {
-            kind: NodeProblemKind::Port(*protocol, *port),
-            text: text.clone(),
-        });
+        let ports = self.ports.values().cloned();
         let tasks =
             self.tasks.iter().map(|text| NodeProblem { kind: NodeProblemKind::Mesh, text: text.clone() });
         let traffic = self.traffic.iter().map(|(problem, text)| {
@@ -73,6 +70,16 @@ impl ProblemTracker {
     }
 
     pub fn set_port(&self, opening: PublishedPort, problem: Option<String>) {
+        let kind = NodeProblemKind::Port(opening.protocol, opening.port);
+        self.replace_port(opening, problem.map(|text| NodeProblem { kind, text }));
+    }
+
+    pub fn set_missing_address(&self, opening: PublishedPort, text: String) {
+        let kind = NodeProblemKind::PortAddress(opening.protocol, opening.port);
+        self.replace_port(opening, Some(NodeProblem { kind, text }));
+    }
+
+    fn replace_port(&self, opening: PublishedPort, problem: Option<NodeProblem>) {
         self.0.send_if_modified(|known| {
             let PublishedPort { protocol, port, .. } = opening;
             let before = match &problem {
@@ -81,7 +88,9 @@ impl ProblemTracker {
             };
             match &problem {
                 _ if before == problem => return false,
-                Some(problem) => warn!(port, %protocol, problem, "cannot listen on a published port"),
+                Some(problem) => {
+                    warn!(port, %protocol, problem = problem.text, "cannot listen on a published port")
+                }
                 None => info!(port, %protocol, "resolved a problem with a published port"),
             }
             true

@@ -254,7 +254,7 @@ impl<'a> CauseFinder<'a> {
         let (_, first, since) = problems.iter().min_by_key(|(.., since)| *since)?;
         let has_lasting = self.now.since(*since) >= PORT_WAIT_MAX;
         let number = |problem: &NodeProblem| match problem.kind {
-            NodeProblemKind::Port(_, port) => Some(port),
+            NodeProblemKind::Port(_, port) | NodeProblemKind::PortAddress(_, port) => Some(port),
             _ => None,
         };
         let numbers: BTreeSet<u16> = problems.iter().filter_map(|(_, found, _)| number(found)).collect();

@@ -25,14 +25,24 @@ type ReportedProblem = (Arc<Node>, NodeProblem);
 
 impl PortWarnings {
     /// Collects the port problems of all nodes, except for nodes that are down, because clients cannot reach them
-    /// anyway.
+    /// anyway. The address of a port only has to exist on one node.
     pub fn of(tables: &Tables) -> Self {
         let mut by_port: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for node in tables.nodes.iter().filter(|node| node.status.state != NodeState::Down) {
+        let nodes = || tables.nodes.iter().filter(|node| node.status.state != NodeState::Down);
+        for node in nodes() {
             for problem in node.description.iter().flat_map(|description| &description.problems) {
-                if let NodeProblemKind::Port(protocol, port) = problem.kind {
+                if let NodeProblemKind::Port(protocol, port) | NodeProblemKind::PortAddress(protocol, port) =
+                    problem.kind
+                {
                     by_port.entry((protocol, port)).or_default().push((node.clone(), problem.clone()));
                 }
+            }
+        }
+        let lacks_address =
+            |(_, problem): &ReportedProblem| matches!(problem.kind, NodeProblemKind::PortAddress(..));
+        for problems in by_port.values_mut() {
+            if problems.iter().filter(|problem| lacks_address(problem)).count() < nodes().count() {
+                problems.retain(|problem| !lacks_address(problem));
             }
         }
         Self(by_port)
@@ -110,6 +120,21 @@ mod tests {
         };
         service.ports = ports.iter().map(port).collect();
         service
+    }
+
+    #[test]
+    fn missing_address_is_only_a_problem_if_no_node_has_it() {
+        let web = service(&[(PortProtocol::Tcp, 80, PublishMode::Ingress)]);
+        for (state_of_owner, warnings) in [(NodeState::Ready, 0), (NodeState::Down, 1)] {
+            let mut tables = Tables::default();
+            put_node(&mut tables, 1, state_of_owner, &[]);
+            put_node(&mut tables, 2, NodeState::Ready, &[(PortProtocol::Tcp, 80)]);
+            let mut other = Node::clone(tables.nodes.get(NodeId(2)).unwrap());
+            other.description.as_mut().unwrap().problems[0].kind =
+                NodeProblemKind::PortAddress(PortProtocol::Tcp, 80);
+            tables.set(other.id, Some(Arc::new(other)));
+            assert_eq!(PortWarnings::of(&tables).about(&web).len(), warnings);
+        }
     }
 
     #[test]

@@ -11,6 +11,6 @@ mod space;
 
 pub(crate) use addresses::AddressAllocator;
 pub use addresses::free_address;
-pub use networks::{SubnetError, check_not_reserved, ingress, risk_of_subnet, subnets};
+pub use networks::{NARROW_ROUTE_LENGTH, SubnetError, check_not_reserved, ingress, risk_of_subnet, subnets};
 pub(crate) use ports::ports;
 pub use space::AddressSpace;

@@ -21,6 +21,8 @@ const NETWORK_SUBNETS_MAX: usize = 16;
 /// Address pool for IPv4 subnets if the cluster has no configured pools. Docker uses the same default for overlay
 /// networks.
 const POOL_V4: &str = "10.0.0.0/8";
+/// Prefix length from which a route of a node probably leads to hosts in all of its parts.
+pub const NARROW_ROUTE_LENGTH: u8 = 16;
 const LENGTH_V4: u8 = 24;
 const LENGTH_V6: u8 = 64;
 /// Address ranges that machines do not route like other addresses, and their purposes. A network with such a subnet
@@ -87,8 +89,20 @@ pub fn subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<Subnet>, Subne
         let enabled = if is_ipv4 { spec.ipv4 } else { spec.ipv6 };
         if enabled && !subnets.iter().any(|subnet| subnet.subnet.is_ipv4() == is_ipv4) {
             let others = taken(tables).map(|(_, subnet)| *subnet).chain(node_addresses(tables));
-            let others = others.chain(subnets.iter().map(|subnet| subnet.subnet)).collect();
-            subnets.push(from_pools(tables.cluster().map(|cluster| &**cluster), others, is_ipv4)?);
+            let others: Vec<_> = others.chain(subnets.iter().map(|subnet| subnet.subnet)).collect();
+            let cluster = tables.cluster().map(|cluster| &**cluster);
+            // A route can cover the whole pool, although the network behind it only uses a small part.
+            let unrouted = |length_min| {
+                let routes = tables
+                    .nodes
+                    .iter()
+                    .flat_map(|node| &node.description)
+                    .flat_map(|node| &node.routed_subnets);
+                let routes = routes.filter(|route| route.length() >= length_min);
+                from_pools(cluster, others.iter().chain(routes).copied().collect(), is_ipv4)
+            };
+            subnets
+                .push(unrouted(0).or_else(|_| unrouted(NARROW_ROUTE_LENGTH)).or_else(|_| unrouted(u8::MAX))?);
         }
     }
     // Sort IPv4 subnets first, because services and tasks get addresses of the IP version of the first subnet.

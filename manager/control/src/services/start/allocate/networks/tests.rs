@@ -173,3 +173,23 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn subnets_avoid_the_routes_of_nodes_where_possible() {
+    use model::object::{Node, NodeAvailability, NodeDescription, NodeId, NodeRole};
+    #[rustfmt::skip]
+    let cases: [(&[&str], _); 3] = [ // routes of a node, subnet
+        (&["10.0.0.0/23"],               "10.0.2.0/24"),
+        (&["10.0.0.0/8", "10.0.0.0/16"], "10.1.0.0/24"),
+        (&["10.0.0.0/8"],                "10.0.0.0/24"),
+    ];
+    for (routes, expected) in cases {
+        let routed_subnets = routes.iter().map(|route| route.parse().unwrap()).collect();
+        let mut node = Node::new(NodeId(1), NodeRole::Worker, NodeAvailability::Active);
+        node.description = Some(NodeDescription { routed_subnets, ..NodeDescription::default() });
+        let mut tables = Tables::default();
+        tables.set(node.id, Some(Arc::new(node)));
+        let spec = NetworkSpec { ipv4: true, ..NetworkSpec::default() };
+        assert_eq!(subnets(&tables, &spec).unwrap()[0].subnet.to_string(), expected);
+    }
+}
