@@ -132,4 +132,11 @@ async fn container_waits_for_the_rules_of_its_node_and_then_resolves_names() {
         page.map_err(|error| format!("{error:#}"))
     };
     assert_eq!(cluster.wait_until("web reaches itself by name", SOON, responds).await.unwrap(), "web");
+
+    // The engine's DNS server knows the containers of all stacks. It listens on a random port of 127.0.0.11.
+    let bypass = r#"port=$(sed -n 's/.*: 0B00007F:\([0-9A-F]*\) .* 0A .*/\1/p' /proc/net/tcp)
+        nc -w 2 127.0.0.11 $((0x$port)) </dev/null 2>/dev/null && echo open || echo "blocked ${port:+port}""#;
+    let output =
+        machines.engines[0].docker().run_successfully(&["exec", &container, "sh", "-c", bypass]).await;
+    assert_eq!(output.unwrap(), "blocked port");
 }
