@@ -258,7 +258,7 @@ fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Prob
     })
 }
 
-/// The node redirects the addresses of its tasks' networks to the mesh, for all of its tasks.
+/// The node redirects the connections of a task to the addresses of its networks to the mesh.
 fn hidden_route(tables: &Tables, node: &Node) -> Option<Problem> {
     let routes = node
         .description
@@ -277,7 +277,7 @@ fn hidden_route(tables: &Tables, node: &Node) -> Option<Problem> {
     })?;
     Some(Problem {
         summary: format!("The network {} overlaps with its route to {route}", network.spec.name),
-        effect: "Tasks on this node cannot reach the machines with addresses of this network. Create the network again, with \
+        effect: "The tasks of this network cannot reach the machines with its addresses. Create the network again, with \
                  another `--subnet`."
             .into(),
         ..problem(tables, node, "route-hidden", network.meta.created_at)

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use model::object::cidr::Cidr;
+use model::object::service::RuntimeKind;
 use model::object::{NodeId, TaskId};
 use model::wire::assignment::AssignedNetwork;
 use tokio::sync::watch;
@@ -33,6 +34,7 @@ use super::redirect::ping::PingTargets;
 use super::redirect::rules::{
     self, CLOSED_PORT, ContainerRules, ControlGroup, ProcessRules, RedirectedProcess,
 };
+use crate::agent::AgentHandle;
 use crate::machine::ruleset::RulesetWatch;
 use crate::machine::{Bridge, nft};
 use crate::runtime::dns_config::NODE_DNS_PORT;
@@ -122,7 +124,13 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         problems
             .extend(behind.as_ref().and_then(|bridge| overlap_problem(bridge.subnet?, &subnets(&networks))));
         let pings = PingTargets::of(&table.borrow());
-        let isolated = IsolatedTasks { networks: &networks, open: &open, attached: &attached, pings: &pings };
+        let isolated = IsolatedTasks {
+            agent: &inner.agent,
+            networks: &networks,
+            open: &open,
+            attached: &attached,
+            pings: &pings,
+        };
         // If the journal was lost, the agent does not know the running tasks until a manager responds. Their rules then
         // stay unchanged.
         let is_known = networks.values().any(|networks| !networks.is_empty());
@@ -302,6 +310,7 @@ fn overlap_problem(bridge: Cidr, networks: &BTreeSet<Cidr>) -> Option<String> {
 
 /// The tasks of this node, with everything that their rules depend on.
 struct IsolatedTasks<'a> {
+    agent: &'a AgentHandle,
     networks: &'a TaskNetworks,
     open: &'a BTreeMap<ServedAddress, ServedListener>,
     attached: &'a LocalTasks,
@@ -326,12 +335,27 @@ impl IsolatedTasks<'_> {
             node,
             subnet: bridge.subnet,
             networks: subnets(self.networks),
+            members: self.members(),
             port: self.port((bridge.address, None)),
             outside: has_internal.then(outside),
             mesh_users: traffic::process::possible_users(),
             pings: self.pings.groups(&self.attached.containers.all(), self.networks),
             late_responses,
         })
+    }
+
+    /// Leaves out containers that may not leave their networks, and those of users, whose networks change while they run.
+    fn members(&self) -> BTreeMap<BTreeSet<Cidr>, BTreeSet<Ipv4Addr>> {
+        let mut members: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (address, task) in self.attached.containers.all() {
+            let is_task =
+                self.agent.runtime_of(task).is_some_and(|runtime| runtime.kind() == RuntimeKind::Container);
+            if is_task && self.may_connect_outside(task) {
+                let subnets = self.networks[&task].iter().flat_map(|network| network.subnets.iter().copied());
+                members.entry(subnets.collect()).or_default().extend(ipv4(address));
+            }
+        }
+        members
     }
 
     /// Returns the rules for the process tasks in `places`, or `None` if there are none.

@@ -9,7 +9,7 @@
 //! open the port of the mesh. Therefore, redirected connections only reach sockets that the mesh has marked (see
 //! `socket`), and are rejected immediately if there is none.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use model::object::cidr::Cidr;
@@ -51,6 +51,9 @@ pub struct ContainerRules {
     pub subnet: Option<Cidr>,
     /// Subnets of the cluster networks that tasks of this node are on. Connections to these subnets are redirected.
     pub networks: BTreeSet<Cidr>,
+    /// Containers by the subnets of their own networks. Their connections to the other `networks` are not redirected, because
+    /// machines outside of the cluster can have the same addresses. A new container is not listed yet, and gets no exception.
+    pub members: BTreeMap<BTreeSet<Cidr>, BTreeSet<Ipv4Addr>>,
     /// Port to which connections are redirected.
     pub port: u16,
     /// Addresses of the containers that may connect to hosts outside of the cluster, and to all ports of this node.
@@ -114,6 +117,7 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
         node,
         subnet,
         networks,
+        members,
         port,
         outside,
         mesh_users,
@@ -144,8 +148,17 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
     ));
     late_responses.inspect(|_| script.rule("meta l4proto udp ct timeout set \"late_responses\""));
     script.end();
+    script.line(" chain other_network {");
+    for (own, containers) in members.iter().filter(|(own, _)| *own != networks) {
+        let own = Vec::from_iter(own.iter().filter(|subnet| subnet.is_ipv4()));
+        let target = if own.is_empty() { String::new() } else { format!("ip daddr != {{ {} }} ", list(own)) };
+        script.rule(format!("ip saddr {{ {} }} {target}accept", list(containers)));
+    }
+    script.end();
+    let skip_other_network = format!("iifname \"{interface}\" ip daddr @networks jump other_network");
     script.chain("select", "filter", "prerouting", SELECT_PRIORITY);
     script.rule("ct state != new accept");
+    script.rule(&skip_other_network);
     script.rule(format!("iifname \"{interface}\" ip daddr @networks goto redirected"));
     if let Some((subnet, others)) = &neighbours {
         script.rule(format!("iifname \"{interface}\" {subnet} {others} goto redirected"));
@@ -159,6 +172,7 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
         "{} meta l4proto tcp redirect to :{CLOSED_PORT}",
         has_verdict(ConnectVerdict::Refused)
     ));
+    script.rule(&skip_other_network);
     script.rule(format!("iifname \"{interface}\" ip daddr @networks {CARRIED} redirect to :{port}"));
     if let Some((subnet, others)) = &neighbours {
         script.rule(format!("iifname \"{interface}\" {subnet} {others} {CARRIED} redirect to :{port}"));
@@ -198,6 +212,7 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
     // each other. Drop the packets that were not redirected to the mesh, instead of forwarding them.
     script.rule(format!("oifname \"{interface}\" drop"));
     script.rule("ct state established,related accept");
+    script.rule(&skip_other_network);
     script.rule("ip daddr @networks reject"); // protocols that the mesh does not forward
     if let Some(outside) = outside {
         script.accept_from(outside);

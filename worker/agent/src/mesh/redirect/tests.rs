@@ -43,6 +43,7 @@ impl SimulatedContainer {
         let of_others =
             PingGroup { callers: [Ipv4Addr::new(198, 18, 97, 3)].into(), targets: [HIDDEN].into() };
         let rules = ContainerRules {
+            members: Default::default(),
             late_responses: None,
             interface: self.0.clone(),
             node: NODE,

@@ -8,6 +8,7 @@ fn containers(outside: Option<&[[u8; 4]]>) -> ContainerRules {
         node: [172, 18, 0, 1].into(),
         subnet: Some("172.18.0.0/16".parse().unwrap()),
         networks: ["10.0.1.0/24", "10.0.3.0/24", "fd00::/64"].map(|text| text.parse().unwrap()).into(),
+        members: [(["10.0.1.0/24".parse().unwrap()].into(), [[172, 18, 0, 2].into()].into())].into(),
         port: 30_000,
         outside: outside.map(|addresses| addresses.iter().map(|address| Ipv4Addr::from(*address)).collect()),
         pings: vec![ping_group([172, 18, 0, 2])],
@@ -52,14 +53,19 @@ table inet t {
  chain redirected {
   tcp flags & (syn | ack) == syn ip saddr . ip daddr . tcp dport != @open meta nfproto @heartbeat meta mark set 0x53000001
  }
+ chain other_network {
+  ip saddr { 172.18.0.2 } ip daddr != { 10.0.1.0/24 } accept
+ }
  chain select { type filter hook prerouting priority -160; policy accept;
   ct state != new accept
+  iifname "swarm0" ip daddr @networks jump other_network
   iifname "swarm0" ip daddr @networks goto redirected
   iifname "swarm0" ip daddr 172.18.0.0/16 ip daddr != 172.18.0.1 goto redirected
  }
  chain to_mesh { type nat hook prerouting priority -110; policy accept;
   iifname "swarm0" meta mark 0x53000002 update @open { ip saddr . ip daddr . tcp dport }
   iifname "swarm0" meta mark 0x53000003 meta l4proto tcp redirect to :9
+  iifname "swarm0" ip daddr @networks jump other_network
   iifname "swarm0" ip daddr @networks meta l4proto { tcp, udp } redirect to :30000
   iifname "swarm0" ip daddr 172.18.0.0/16 ip daddr != 172.18.0.1 meta l4proto { tcp, udp } redirect to :30000
   iifname "swarm0" ip daddr 172.18.0.1 meta l4proto { tcp, udp } th dport 53 redirect to :1053
@@ -78,6 +84,7 @@ table inet t {
   iifname != "swarm0" accept
   oifname "swarm0" drop
   ct state established,related accept
+  iifname "swarm0" ip daddr @networks jump other_network
   ip daddr @networks reject
  }
  chain as_task { type filter hook output priority -10; policy accept;
