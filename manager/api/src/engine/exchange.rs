@@ -85,6 +85,8 @@ pub(crate) async fn exchange(
         tasks.spawn_until_stopped(tunnel(client, engine, connection));
     }
     remove_hop_by_hop(response.headers_mut(), upgraded);
+    // Clients follow a redirect with their own rights, so a compromised node could send any request in their name.
+    response.headers_mut().remove(header::LOCATION);
     Ok(response.map(|body| body.map_err(Into::into).boxed()))
 }
 
