@@ -17,7 +17,9 @@ impl NameScope<'_> {
         let trust = &service.policy.trust;
         match (self, trust) {
             (_, ServiceTrust::Privileged | ServiceTrust::OfAdmins) => true,
-            (Self::TrustedBy(client), ServiceTrust::OfWorker) => *client != ServiceTrust::Privileged,
+            (Self::TrustedBy(client), ServiceTrust::OfWorker) => {
+                *client != ServiceTrust::Privileged && !name.contains('.')
+            }
             (Self::TrustedBy(client), ServiceTrust::Sandboxed { .. }) => client == trust,
             (Self::Untrusted, ServiceTrust::OfWorker) => !name.contains('.'),
             (Self::Untrusted, ServiceTrust::Sandboxed { stack }) => {

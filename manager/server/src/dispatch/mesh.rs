@@ -317,6 +317,8 @@ fn hostname(tables: &Tables, task: &Task) -> Option<String> {
     let service = tables.services.get(task.service)?;
     let spec = service.spec_at(task.spec).filter(|spec| !spec.task.container.hostname.is_empty())?;
     let node = tables.nodes.get(task.node?)?;
+    // A worker reports its own hostname, and could choose any domain.
+    let is_free = spec.task.container.hostname.starts_with("{{") && !node.has_admin_access();
     let values = TemplateValues {
         service: service.id,
         service_name: &spec.name,
@@ -328,7 +330,9 @@ fn hostname(tables: &Tables, task: &Task) -> Option<String> {
         task_name: &format!("{}.{}.{}", spec.name, task.slot, task.id),
         slot: task.slot,
     };
-    Some(expand_hostname(&spec.task.container.hostname, &values, HOSTNAME_BYTES_MAX)?.to_ascii_lowercase())
+    let hostname = expand_hostname(&spec.task.container.hostname, &values, HOSTNAME_BYTES_MAX)?;
+    let is_domain = is_free && node.hostname().contains('.') && hostname.contains(node.hostname());
+    (!is_domain).then(|| hostname.to_ascii_lowercase())
 }
 
 /// Returns `true` if the task is on its node and attached to a cluster network, so that the node receives the services

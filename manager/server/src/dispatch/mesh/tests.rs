@@ -133,13 +133,14 @@ fn endpoint_state_follows_task_state() {
 fn endpoint_has_the_expanded_hostname_of_its_task() {
     let mut tables = tables();
     let mut node = Node::new(NODE, NodeRole::Worker, Default::default());
-    node.description.get_or_insert_default().hostname = "alpha".into();
+    node.description.get_or_insert_default().hostname = "alpha.test".into();
     tables.set(NODE, Some(Arc::new(node)));
     let too_long = "a".repeat(HOSTNAME_BYTES_MAX + 1);
     for (template, expected) in [
         ("", ""),
         ("Kafka-{{.Task.Slot}}", "kafka-1"),
-        ("db.{{.Node.Hostname}}", "db.alpha"),
+        ("db.{{.Node.Hostname}}", "db.alpha.test"),
+        ("{{.Node.Hostname}}", ""),
         (&too_long, ""),
     ] {
         let mut spec = ServiceSpec::default();
