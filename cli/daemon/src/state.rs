@@ -125,6 +125,9 @@ pub struct NodeFile {
     /// Managers that the leader has last reported. The node contacts them after a restart.
     pub managers: Vec<KnownManager>,
     pub liveness: LivenessPreset,
+    /// The nodes that were removed last, oldest first. After a restart, they are rejected even if no manager responds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_nodes: Vec<NodeId>,
     /// Set while `init`, `join`, `restore` or `leave` creates or deletes the files of this node. If the daemon is
     /// interrupted at this time, the next start deletes the files. Otherwise, a start never deletes them: if only some
     /// of the files exist, it reports an error.
@@ -144,6 +147,7 @@ impl NodeFile {
             raft_reverted: false,
             managers: Vec::new(),
             liveness,
+            removed_nodes: Vec::new(),
             delete_at_start: false,
         }
     }

@@ -199,7 +199,10 @@ fn renewal_after(before: Timestamp, identity: &NodeIdentity, now: Timestamp) -> 
     if in_lifetime && before > now { before } else { identity.renew_at(&mut SystemRandom).max(now) }
 }
 
-/// Rejects all removed nodes: those that gossip has recorded and, on a manager, those in the store.
+/// Maximum number of removed nodes that a node stores on its disk.
+const REMOVED_NODES_MAX: usize = 1_000;
+
+/// Rejects all removed nodes: those that gossip has recorded, also before a restart, and, on a manager, those in the store.
 fn deny_removed_nodes(running: &RunningNode) {
     let mut denied = running.gossip.denied();
     if let Some(manager) = running.manager()
@@ -207,6 +210,12 @@ fn deny_removed_nodes(running: &RunningNode) {
     {
         denied.extend(cluster.denied.keys());
     }
+    let stored = running.file().removed_nodes;
+    let mut removed = stored.clone();
+    removed.extend(running.gossip.denied().into_iter().filter(|node| !stored.contains(node)));
+    denied.extend(&removed);
+    removed.drain(..removed.len().saturating_sub(REMOVED_NODES_MAX));
+    log_save_error(running.update_file(|file| file.removed_nodes = removed));
     running.mesh.deny(denied.clone());
     running.transport.deny(denied);
 }

@@ -75,9 +75,12 @@ pub struct Cluster {
 
 impl Cluster {
     /// Rejects the connections of a removed node until all its certificates have expired, and for `DENIED_AFTER_EXPIRY` longer.
-    pub fn deny(&mut self, node: NodeId, now: Timestamp) {
+    pub fn deny(&mut self, node: &super::Node, now: Timestamp) {
         self.denied.retain(|_, until| *until > now);
-        self.denied.insert(node, now.plus(self.spec.node_certificate_expiry).plus(DENIED_AFTER_EXPIRY));
+        // The node can still have a certificate from before an admin shortened the expiry.
+        let expiry = self.spec.node_certificate_expiry.max(ClusterSpec::default().node_certificate_expiry);
+        let until = now.plus(expiry).max(node.status.issued.as_ref().map_or(now, |issued| issued.until));
+        self.denied.insert(node.id, until.plus(DENIED_AFTER_EXPIRY));
     }
 
     /// Creates a cluster with the default settings.

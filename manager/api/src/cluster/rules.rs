@@ -98,7 +98,7 @@ pub fn remove_node(
     }
     let cluster = tables.cluster().ok_or_else(|| ApiError::internal("the cluster is not initialized yet"))?;
     let mut cluster = Cluster::clone(cluster);
-    cluster.deny(id, now);
+    cluster.deny(node, now);
     Ok(vec![
         ProposedChange::Node(ObjectWrite::Remove { id, read_at: node.meta.version }),
         ProposedChange::Cluster(ObjectWrite::update(cluster)),

@@ -25,7 +25,7 @@ pub(super) fn removal(
     let mut cluster = Cluster::clone(tables.cluster()?);
     let mut changes = Vec::new();
     for node in abandoned {
-        cluster.deny(node.id, now);
+        cluster.deny(node, now);
         changes.push(ProposedChange::Node(ObjectWrite::Remove { id: node.id, read_at: node.meta.version }));
     }
     changes.push(ProposedChange::Cluster(ObjectWrite::update(cluster)));
