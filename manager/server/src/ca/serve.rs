@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::engine_api::access::AuditOutcome;
 use model::error_chain::Report;
-use model::limits::{FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX, JOIN_FRAME_BYTES_MAX};
+use model::limits::{ISSUE_ATTEMPTS_MAX, JOIN_FRAME_BYTES_MAX};
 use model::object::node::IssuedNodeCertificate;
 use model::object::{Cluster, Node, NodeId, NodeRole};
 use model::random::SystemRandom;
@@ -77,7 +77,9 @@ pub async fn serve_renew(
     from: &PeerIdentity,
     stream: &mut TransportStream,
 ) -> Result<CertificateRequestOutcome, MessageError> {
-    let RenewRequest { csr } = expect_message(&mut stream.recv, FRAME_BYTES_MAX).await?;
+    let request =
+        tokio::time::timeout(JOIN_REQUEST_WAIT, expect_message(&mut stream.recv, JOIN_FRAME_BYTES_MAX));
+    let RenewRequest { csr } = request.await.map_err(|_| MessageError::Ended)??;
     let response = renew(forward, external, from, &csr).await;
     let outcome = CertificateRequestOutcome::of(&response);
     write_message(&mut stream.send, &response).await.map(|()| outcome)

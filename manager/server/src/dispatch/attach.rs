@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use control::services::start::allocate::free_address;
-use model::limits::{ATTACH_WAIT, FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX};
+use model::limits::{ATTACH_WAIT, ISSUE_ATTEMPTS_MAX};
 use model::object::attachment::AttachedNetwork;
 use model::object::{AccessRole, Attachment, Network, Node, NodeAvailability, NodeId, NodeRole, TaskId};
 use model::random::SystemRandom;
@@ -33,7 +33,10 @@ pub async fn serve(
     from: NodeId,
     stream: &mut TransportStream,
 ) -> Result<(), MessageError> {
-    let request: AttachRequest = expect_message(&mut stream.recv, FRAME_BYTES_MAX).await?;
+    // The limit leaves room for a clear refusal of an attachment that is too large.
+    let request =
+        tokio::time::timeout(ATTACH_WAIT, expect_message(&mut stream.recv, 2 * ATTACHMENT_BYTES_MAX));
+    let request: AttachRequest = request.await.map_err(|_| MessageError::Ended)??;
     let answer = tokio::time::timeout(ATTACH_WAIT, attach(forward, from, &request)).await;
     let answer = answer.unwrap_or_else(|_| AttachResponse::Refused { reason: TOO_LATE.into() });
     write_message(&mut stream.send, &answer).await
