@@ -34,8 +34,10 @@ use super::splice::StreamHalf;
 use super::{OpenListener, TrafficState, control, http, links_in, proxy, resolver, udp};
 use crate::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
 
-/// The kernel forgets the redirect of a half-closed connection after 60 seconds without a packet.
-const REDIRECT_KEEPALIVE: Duration = Duration::from_secs(25);
+/// Shorter than the 60 seconds without a packet after which the kernel forgets the redirect of a half-closed connection.
+const KEEPALIVE_PERIOD: Duration = Duration::from_secs(25);
+/// Ends the connection of a vanished client after about two minutes. The keepalive of a task only reaches its own node.
+const KEEPALIVE_PROBES: u32 = 4;
 
 /// Starts to serve a listener with the files that the daemon has sent.
 pub fn start(inner: &Arc<TrafficState>, id: ListenerId, files: Vec<OwnedFd>) -> io::Result<OpenListener> {
@@ -93,11 +95,11 @@ fn serve_socket(
         let socket = UdpSocket::from_std(socket.into())?;
         tasks.spawn_until_stopped(async move { udp::listen(&inner, socket, inlet).await });
     } else {
-        if matches!(inlet, ListenerKind::Redirected(_)) {
-            // Accepted connections inherit both settings.
-            rustix::net::sockopt::set_tcp_keepidle(&socket, REDIRECT_KEEPALIVE)?;
-            rustix::net::sockopt::set_socket_keepalive(&socket, true)?;
-        }
+        // Accepted connections inherit these settings.
+        rustix::net::sockopt::set_tcp_keepidle(&socket, KEEPALIVE_PERIOD)?;
+        rustix::net::sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_PERIOD)?;
+        rustix::net::sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES)?;
+        rustix::net::sockopt::set_socket_keepalive(&socket, true)?;
         let listener = TcpListener::from_std(socket.into())?;
         tasks.spawn_until_stopped(async move { accept(&inner, listener, inlet).await });
     }
