@@ -21,6 +21,8 @@ use super::{image, name, ports, references};
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
 
+const SMTP_PORT: u16 = 25;
+
 /// Maximum number of replicas of a service, and of completions of a job. Does not apply to global services.
 const SERVICE_TASKS_MAX: u64 = 1_000_000;
 
@@ -66,6 +68,18 @@ pub fn warnings(tables: &Tables, spec: &ServiceSpec) -> Vec<String> {
             "port {}/{} is both target port and published port: every node listens on the published port, so a process cannot listen on all addresses of its node. Choose another published port",
             port.target, port.protocol
         ));
+    }
+    let is_mail = |port: &PortConfig| {
+        port.target == SMTP_PORT
+            && port.mode == PublishMode::Ingress
+            && spec.policy().proxy_protocol.get(SMTP_PORT).is_none()
+            && spec.policy().connections.host_ip(port.published).is_none()
+    };
+    if spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).any(is_mail) {
+        warnings.push(
+            "all clients of port 25 appear to come from a private address, so a mail server that trusts its own network relays \
+             their mail. Publish the port with mode=host, or use the label swarm.proxy-protocol".into(),
+        );
     }
     for over in spec.task.placement.spread_over.iter().filter(|over| LabelKey::parse(over).is_none()) {
         warnings.push(format!(
