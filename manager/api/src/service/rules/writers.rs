@@ -29,7 +29,9 @@ pub fn check_change(tables: &Tables, change: &ProposedChange) -> Result<(), ApiE
 fn check_one_off(tables: &Tables, job: &Service) -> Result<(), ApiError> {
     let spec = job.spec();
     let own = mounted_for_writing(spec, job.id, 1);
-    for server in rivals(tables, spec).filter(|server| has_command_of_server(spec, server.spec())) {
+    // Constraints do not matter, because the job follows the data.
+    let servers = tables.services.iter().filter(|other| !other.removed && is_same_server(spec, other.spec()));
+    for server in servers.filter(|server| has_command_of_server(spec, server.spec())) {
         if let Some(data) = overlapping(&own, server).find(|data| !may_share(spec, server.spec(), data)) {
             return Err(ApiError::conflict(format!(
                 "cannot write to the {data}, because this task would start a second server next to {}, which can \
@@ -41,18 +43,13 @@ fn check_one_off(tables: &Tables, job: &Service) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Returns the services that seem to run the same server, possibly on the same node.
-fn rivals<'a>(tables: &'a Tables, spec: &'a ServiceSpec) -> impl Iterator<Item = &'a Service> {
-    let services = tables.services.iter().map(|service| &**service).filter(|service| !service.removed);
-    services.filter(|other| can_meet(spec, other.spec()) && is_same_server(spec, other.spec()))
-}
-
 /// Returns an error if another service runs the same server on some of this data.
 pub fn check(tables: &Tables, spec: &ServiceSpec, added: &BTreeSet<LocalData>) -> Result<(), ApiError> {
     if added.is_empty() {
         return Ok(());
     }
-    for other in rivals(tables, spec) {
+    let others = tables.services.iter().filter(|other| !other.removed && can_meet(spec, other.spec()));
+    for other in others.filter(|other| is_same_server(spec, other.spec())) {
         if let Some(data) = overlapping(added, other).find(|data| !may_share(spec, other.spec(), data)) {
             return Err(ApiError::conflict(format!(
                 "cannot write to the {data}, because {} seems to run the same program and also writes to it. Remove that \
