@@ -18,6 +18,7 @@ use model::policy::group::main_service_name;
 use store::Tables;
 
 use super::hold::waits_for_service;
+use crate::rollouts::is_at_rest;
 use crate::services::pass::PlanningPass;
 use crate::services::pass::context::ServiceContext;
 use crate::services::spec::up_to_date::{SpecComparison, has_same_program};
@@ -165,6 +166,13 @@ fn first_unmet(tables: &Tables, waiting: &Service) -> Option<UnmetDependency> {
                 service.spec().mode,
                 ServiceMode::Replicated { replicas: 0 } | ServiceMode::ReplicatedJob { completions: 0, .. }
             );
+        // A job that has run would prevent the automatic rollback of a version that fails its proof.
+        let is_updating = service.update.as_ref().is_some_and(|update| update.state.is_unfinished());
+        let (is_met, goal) = if only_new && is_updating && !is_at_rest(service) {
+            (false, "be updated")
+        } else {
+            (is_met, goal)
+        };
         let reason = || format!("{WAITING_FOR} {name} to {goal}");
         (!is_met && !is_disabled).then(|| UnmetDependency { service: Some(service.id), reason: reason() })
     })
