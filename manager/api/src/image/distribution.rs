@@ -123,7 +123,7 @@ fn check_image(context: &ApiContext, image: &str) -> Result<(), ApiError> {
 
 async fn describe_image(context: &ApiContext, call: ApiCall, image: String) -> ApiResult {
     let local = unregistered_image(context, &image, ENGINE_DOCUMENT_TIME_MAX).await;
-    let Some(local) = later_build(context, &image).await.or(local) else {
+    let Some(local) = later_build(context, &image).await.and_then(built_image).or(local) else {
         return forward_to_engine(context, call).await;
     };
     // If the engine lists no digest, the image does not come from a registry, and the registry gets little time to
@@ -139,18 +139,24 @@ async fn describe_image(context: &ApiContext, call: ApiCall, image: String) -> A
     }
 }
 
-/// Returns the image that a stack has built with this name, unless a user has given the name to another image since then.
-async fn later_build(context: &ApiContext, image: &str) -> Option<EngineImage> {
+/// Returns a task with the image that a stack has built with this name, unless a user has given the name to another image
+/// since then.
+async fn later_build(context: &ApiContext, image: &str) -> Option<TaskSpec> {
     let tables = context.control().ok()?.store().snapshot();
     let NewestBuild { spec, named_at } = newest_build(&tables, image)?;
-    let id = format_digest(&digest_of(&spec.task.container.image)?);
     if let Ok(local) = context.engine.get_json::<Value>(&format!("/images/{}/json", image_path(image))).await
     {
         // After `docker load`, the engine can report the year 1, which is no valid time. The loaded image then wins.
         let tagged_at = local["Metadata"]["LastTagTime"].as_str().and_then(Timestamp::from_rfc3339);
-        tagged_at.filter(|at| *at < named_at && local["Id"] != *id)?;
+        let is_same = local["Id"].as_str().is_some_and(|id| spec.task.container.image.ends_with(id));
+        tagged_at.filter(|at| *at < named_at && !is_same)?;
     }
-    let Platform { architecture, os } = spec.task.placement.platforms.first()?.clone();
+    Some(spec.task.clone())
+}
+
+fn built_image(task: TaskSpec) -> Option<EngineImage> {
+    let id = format_digest(&digest_of(&task.container.image)?);
+    let Platform { architecture, os } = task.placement.platforms.into_iter().next()?;
     Some(EngineImage { id, architecture, os, ..EngineImage::default() })
 }
 
@@ -162,6 +168,9 @@ pub(crate) async fn find_content(context: &ApiContext, task: &TaskSpec) -> Optio
     let image = task.container.image.as_str();
     if task.runtime != RuntimeKind::Container || image.is_empty() || !context.engine.is_configured() {
         return None;
+    }
+    if let Some(built) = later_build(context, image).await {
+        return built.image_content;
     }
     context.image_lookups.get(image, content_in_engine(context, image)).await
 }
