@@ -3,13 +3,15 @@
 //! Each request first asks the nodes what they have, because users can delete or replace volumes at any time. Not here:
 //! machines that have joined again (`rejoin`).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use control::volumes;
 use model::engine_api::volume::VolumeRequest;
-use model::object::data_stamp::{DataFault, ExpectedData, FoundData};
+use model::object::data_stamp::{DataFault, DataStamp, ExpectedData, FoundData};
 use model::object::lease::leased_data;
 use model::object::replica_data::writable_local_data;
 use model::object::task_error::TaskCause;
-use model::object::volume::names_in_slot;
+use model::object::volume::{local_data_of_slot, names_in_slot};
 use model::object::volume_job::VolumeJobKind;
 use model::object::{LocalData, NodeId, Task, TaskState, VolumeCopy};
 use model::random::{Random, SystemRandom};
@@ -142,6 +144,15 @@ async fn select(
     response::json(&before)
 }
 
+/// Returns the slots to which a copy without a record belongs. Without them, it would count as the data of a first replica.
+fn users_by_stamp(tables: &Tables, data: &LocalData, found: FoundData) -> BTreeMap<String, BTreeSet<u64>> {
+    let FoundData::Stamped(DataStamp { slot: slot @ 2.., .. }) = found else { return BTreeMap::new() };
+    let services = tables.services.iter().filter(|service| !service.removed);
+    let users =
+        services.filter(|service| local_data_of_slot(service.spec(), service.id, slot).contains(data));
+    users.map(|service| (service.name().into(), [slot].into())).collect()
+}
+
 struct Selection<'a> {
     chosen: VolumeCopy,
     /// The state of the data that was found on the node of the copy `chosen`.
@@ -153,6 +164,9 @@ struct Selection<'a> {
 impl Selection<'_> {
     fn make_current(self, tables: &Tables, now: Timestamp) -> Result<Vec<ProposedChange>, ApiError> {
         let Selection { mut chosen, found, findings, is_node_off } = self;
+        if chosen.users.is_empty() {
+            chosen.users = users_by_stamp(tables, &chosen.data, found);
+        }
         let others = replaced_copies(tables, &chosen, findings);
         volumes::members::check_selection(tables, &chosen, &others)
             .map_err(|refusal| ApiError::conflict(refusal.to_string()))?;

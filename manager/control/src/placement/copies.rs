@@ -116,8 +116,8 @@ impl<'a> CopySearch<'a> {
                 sorted.nodes = self.nodes_with_foreign_data(data);
             }
         }
-        if copies.is_empty() && self.slot <= 1 && !may_be_lost {
-            let doubtful = self.doubtful_nodes(&unrecorded, &sorted.nodes);
+        if (copies.is_empty() || has_own_copy) && !may_be_lost {
+            let doubtful = self.doubtful_nodes(data, &unrecorded, &sorted.nodes);
             sorted.excluded.extend(doubtful.iter().map(|node| (*node, Exclusion::Unrecorded(data.clone()))));
             if !doubtful.is_empty() {
                 sorted.nodes = doubtful;
@@ -157,17 +157,20 @@ impl<'a> CopySearch<'a> {
     /// the source of a move is left. This happens when machines with data form a new cluster.
     fn doubtful_nodes(
         &self,
+        data: &LocalData,
         stamps: &BTreeMap<NodeId, DataStamp>,
         selected: &BTreeSet<NodeId>,
     ) -> BTreeSet<NodeId> {
         let is_suitable =
             |node: &NodeId| self.tables.nodes.get(*node).is_some_and(|node| fits(node, self.spec).is_ok());
         if selected.is_empty() {
-            return stamps
-                .iter()
-                .filter(|(_, stamp)| stamp.is_retired && stamp.slot <= 1)
-                .map(|(node, _)| *node)
-                .collect();
+            let is_recorded = |stamp: &DataStamp| {
+                self.tables.copies_of(data).any(|copy| copy.expected.identity == Some(stamp.identity))
+            };
+            let is_own = |stamp: &DataStamp| {
+                stamp.is_retired && stamp.slot.max(1) == self.slot.max(1) && !is_recorded(stamp)
+            };
+            return stamps.iter().filter(|(_, stamp)| is_own(stamp)).map(|(node, _)| *node).collect();
         }
         let rivals = stamps.iter().filter(|(node, _)| selected.contains(node) && is_suitable(node));
         let identities: BTreeSet<u64> = rivals.map(|(_, stamp)| stamp.identity).collect();
