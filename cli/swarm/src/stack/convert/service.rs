@@ -4,7 +4,7 @@ use model::engine_api::container::Driver;
 use model::engine_api::node::Platform;
 use model::engine_api::service::{Mode, Nothing, Replicated, ReplicatedJob, ServiceSpec};
 use model::engine_api::stack::StackService;
-use model::engine_api::task::{Placement, Preference, Spread, TaskSpec};
+use model::engine_api::task::{Placement, Preference, RestartPolicy, Spread, TaskSpec};
 use model::object::stack::STACK_IMAGE_LABEL;
 use model::policy::http::HTTP_PREFIX;
 use model::policy::job::SCHEDULE_LABEL;
@@ -48,6 +48,9 @@ fn spec(stack: &StackContext<'_>, key: &str, service: StackValue<'_>, is_awaited
     let restarts = restart_policy.as_ref().is_some_and(|policy| policy.condition == "any");
     let is_scheduled = labels.contains_key(SCHEDULE_LABEL);
     let runs_once = (is_scheduled || is_awaited && !restarts) && deploy.get("mode").is_none();
+    // A migration that has failed halfway can damage data if it runs again.
+    let no_restart = || RestartPolicy { condition: "none".into(), ..RestartPolicy::default() };
+    let restart_policy = restart_policy.or_else(|| (runs_once && !is_scheduled).then(no_restart));
     if service.pairs("labels").keys().any(|label| label.starts_with(SCHEDULE_LABEL)) {
         service.error(
             "labels",

@@ -49,6 +49,9 @@ fn a_service_that_others_await_runs_once() {
         let request = TestFiles::new(&file).request();
         let spec = &request["Services"][1]["Spec"];
         assert_eq!((&spec["Mode"], &spec["UpdateConfig"]), (mode, &json!(null)), "{dependency} {keys}");
+        if (dependency, keys) == (DEPENDENCY, "") {
+            assert_eq!(spec["TaskTemplate"]["RestartPolicy"]["Condition"], "none");
+        }
     }
 }
 
