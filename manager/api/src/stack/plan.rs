@@ -142,6 +142,16 @@ fn revision_to_restore<'a>(
         None => revisions.last().and_then(|newest| last_working_revision(tables, newest)),
     };
     if let Some(found) = found {
+        // The user can want either: to repeat the failed rollback, or to undo it.
+        let failed = revisions.last().filter(|newest| number.is_none() && newest.result.failure().is_some());
+        if let Some(target) =
+            failed.and_then(|newest| newest.restored).filter(|target| *target != found.number)
+        {
+            return Err(ApiError::conflict(format!(
+                "the last rollback of stack {stack} has failed. Repeat it with `--to {target}`, or undo it with `--to {}`",
+                found.number
+            )));
+        }
         return Ok(found);
     }
     if revisions.is_empty() && StackMembers::of(tables, stack).is_empty() {

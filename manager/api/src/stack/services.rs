@@ -14,6 +14,7 @@ use model::object::registry::registry_of;
 use model::object::scaling::{replicas, set_scaled_replicas};
 use model::object::stack::{DeploymentResult, STACK_IMAGE_LABEL};
 use model::object::{Service, ServiceId, ServiceSpec, Task, TaskSpec};
+use model::policy::stack::ROLLBACK_LABEL;
 use store::addresses::NetworkAddress;
 use store::{ObjectWrite, ProposedChange};
 
@@ -39,6 +40,12 @@ impl StackDraft<'_> {
         let current = self.before.service_by_name(&name).cloned();
         if let Some(current) = &current {
             check_member(&object_label("service", &name), &current.spec().labels, self.stack)?;
+            if self.restored.is_some() && self.is_compatible_migration(current) {
+                self.result
+                    .notes
+                    .push(format!("job {name} keeps its version, because of its label {ROLLBACK_LABEL}"));
+                return Ok(());
+            }
             keep_settings(&mut spec, current.spec());
             if self.enters_sandbox() && current.job.is_none() {
                 spec.task.force_update = spec.task.force_update.wrapping_add(1);
@@ -95,6 +102,14 @@ impl StackDraft<'_> {
                 self.push(change, stack_change("service", &name, id, "create"))
             }
         }
+    }
+
+    /// Returns `true` for a completed job after which the old version still works. Its own old version can fail on the new schema.
+    fn is_compatible_migration(&self, job: &Service) -> bool {
+        job.job.is_some()
+            && job.schedule.is_none()
+            && job.spec().policy().stack.is_rollback_safe
+            && ServiceJudge::new(self.before, self.context.now, true).verdict(job).state.has_converged(true)
     }
 
     /// Plans a service whose spec does not change. If a failed deployment has left it incomplete, tries it again.

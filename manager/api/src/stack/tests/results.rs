@@ -267,3 +267,22 @@ fn name_of_a_built_image_means_the_build_that_runs() {
         assert_eq!(found, is_built.then_some(&image));
     }
 }
+
+#[test]
+fn rollback_keeps_a_safe_migration_and_never_undoes_itself_by_accident() {
+    let mut fixture = StackFixture::with_node();
+    let safe = || json!({"swarm.rollback": "safe"});
+    fixture.release(&with_migration("web:1", "job:1", safe()));
+    fixture.release(&with_migration("web:5", "job:5", safe()));
+    fixture.roll_back(None).unwrap();
+    assert_eq!(fixture.wait(), Succeeded);
+    let image = |name| fixture.service(name).spec().task.container.image.clone();
+    assert_eq!(["shop_web", "shop_migrate"].map(image), ["web:1", "job:5"]);
+
+    assert_eq!(fixture.release(&with_migration("web:1", "web:2", json!({}))), Failed);
+    assert_eq!(fixture.release(&with_migration("web:5", "job:5", json!({}))), Succeeded);
+    fixture.roll_back(Some(4)).unwrap();
+    assert_eq!(fixture.wait(), Failed);
+    let message = fixture.roll_back(None).unwrap_err().message;
+    assert!(message.ends_with("Repeat it with `--to 4`, or undo it with `--to 5`"), "{message}");
+}
