@@ -65,9 +65,9 @@ fn check_boundaries(
     if let Some(cluster) = after.cluster().filter(|_| after.stack_access() != tables.stack_access()) {
         changes.push(ProposedChange::Cluster(ObjectWrite::update(Cluster::clone(cluster))));
     }
-    let (requested, is_one_off) = (changes.len(), changes.iter().all(is_part_of_one_off));
+    let (requested, may_restart) = (changes.len(), changes.iter().any(changes_servers));
     sandbox::mark_services(&after, stacks, changes)?;
-    if is_one_off {
+    if !may_restart {
         sandbox::check_no_restart(&changes[requested..])?;
     }
     changes.iter().for_each(|change| change.preview(&mut after));
@@ -78,11 +78,13 @@ fn check_boundaries(
         .try_for_each(|change| neighbours::check_change(tables, &after, change))
 }
 
-/// A one-off task consists of a new job. A change of the cluster next to this job only records that the stack is sandboxed.
-fn is_part_of_one_off(change: &ProposedChange) -> bool {
+/// Returns `true` for a deployment, and for any change of a service that keeps running. Users expect restarts only from these.
+fn changes_servers(change: &ProposedChange) -> bool {
     match change {
-        ProposedChange::Service(ObjectWrite::Create(service)) => service.job.is_some(),
-        other => matches!(other, ProposedChange::Cluster(_)),
+        ProposedChange::Service(write) => {
+            write.value().is_none_or(|service| service.job.is_none() || service.removed)
+        }
+        other => matches!(other, ProposedChange::StackRevision(_)),
     }
 }
 

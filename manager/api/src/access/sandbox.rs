@@ -6,6 +6,7 @@ use std::sync::Arc;
 use control::boundary::{claimed_images, owner_of_data, privileged_stacks, services_of};
 use model::object::service::UpdateState;
 use model::object::stack_access::{SharedKind, StackAccess, is_name_in_stack};
+use model::object::volume::REPLACED_INFIX;
 use model::object::volume_job::VolumeJobKind;
 use model::object::{AccessRole, Cluster, LocalData, Service, Task};
 use model::time::Timestamp;
@@ -66,7 +67,11 @@ fn obstacle(tables: &Tables, stack: &str) -> Option<String> {
         ));
     }
     let foreign = data_named_after(tables, stack).find(|data| {
-        owner_of_data(tables, data) != Some(stack)
+        // The earlier content of a restored volume has no users, and belongs to the owner of this volume.
+        let original =
+            data.name().rsplit_once(REPLACED_INFIX).map(|(name, _)| LocalData::Volume(name.into()));
+        let is_unused = tables.copies_of(data).all(|copy| copy.users.is_empty());
+        owner_of_data(tables, original.as_ref().filter(|_| is_unused).unwrap_or(data)) != Some(stack)
             && !access.is_shared(stack, SharedKind::Volume, data.name())
     })?;
     Some(format!(
@@ -178,7 +183,8 @@ pub(super) fn mark_services(
     Ok(())
 }
 
-/// Fails if the changes that `mark_services` has added restart a service. Nobody expects this from a one-off task (G16).
+/// Fails if the changes that `mark_services` has added restart a service. Nobody expects this from a one-off task, a backup
+/// or a new secret (G16).
 pub(super) fn check_no_restart(added: &[ProposedChange]) -> Result<(), ApiError> {
     let mut services = added.iter().filter_map(|change| match change {
         ProposedChange::Service(write) => write.value(),
