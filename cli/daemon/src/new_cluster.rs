@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use api::{ClusterControl, InitOptions};
+use control::services::unconfirm_copies;
 use model::identity::{JoinToken, NodeIdentity, NodeKey, RootAuthority, UnlockKey};
 use model::object::cluster::{Authority, EncryptionAtRest};
 use model::object::node::{IssuedNodeCertificate, ManagerRecord};
@@ -117,9 +118,12 @@ pub async fn rebuild(
 
 /// Returns the changes that keep this node as the only manager and turn the other managers into workers.
 fn demote_other_managers(tables: &Tables, me: NodeId, raft_id: u64, addr: &str) -> Vec<ProposedChange> {
-    let mut changes = Vec::new();
+    // The other managers can have moved or recovered a volume without this one, so all nodes must report their volumes.
+    let may_be_outdated = tables.nodes.iter().any(|node| node.id != me && node.manager.is_some());
+    let mut changes = Vec::from_iter(unconfirm_copies(tables).filter(|_| may_be_outdated));
     for node in tables.nodes.iter() {
         let mut next = Node::clone(node);
+        next.status.has_unknown_volumes |= may_be_outdated;
         match (next.id == me, &mut next.manager) {
             (true, manager) => *manager = Some(ManagerRecord { raft_id, addr: addr.into() }),
             (false, Some(_)) => {
@@ -127,6 +131,7 @@ fn demote_other_managers(tables: &Tables, me: NodeId, raft_id: u64, addr: &str) 
                 next.role = NodeRole::Worker;
                 next.manager = None;
             }
+            (false, None) if may_be_outdated => {}
             (false, None) => continue,
         }
         changes.push(ProposedChange::Node(ObjectWrite::update(next)));
