@@ -10,6 +10,7 @@ use model::object::service::RuntimeKind;
 use model::object::volume::{is_volume_name, local_data};
 use model::object::volume_job::VolumeJobKind;
 use model::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, Task, VolumeCopy};
+use model::policy::data::LostDataPolicy;
 use model::policy::slot_order::SlotOrder;
 use store::Tables;
 
@@ -198,6 +199,14 @@ fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> anyhow:
     if let Some(mount) = mounts.find(|mount| mount.kind == MountKind::Volume && mount.source.is_empty()) {
         let path = &mount.target;
         bail!("{name} has an anonymous volume at {path}, which would be left behind. Use a named volume");
+    }
+    let anonymous = LocalData::anonymous(service, user.slot);
+    let waits = placement::policy_of(user.service, user.spec, &anonymous) == LostDataPolicy::Wait;
+    if let Some(copy) = tables.copy_on(&anonymous, source.id).filter(|copy| waits && !copy.is_outdated) {
+        let paths = Vec::from_iter(copy.anonymous.keys().map(String::as_str)).join(", ");
+        bail!(
+            "{name} would wait for its anonymous volume at {paths}, which cannot move. Mount a named volume there"
+        );
     }
     for data in user.data() {
         if data.is_project() {
