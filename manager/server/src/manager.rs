@@ -113,6 +113,7 @@ pub struct ManagerParts {
     history_file: Mutex<PathBuf>,
     /// Time since which this manager knows no leader. `None` while it knows one.
     no_leader_since: Mutex<Option<Timestamp>>,
+    started_at: model::time::Monotonic,
 }
 
 impl ManagerHandle {
@@ -125,6 +126,7 @@ impl ManagerHandle {
         parent: &BackgroundTasks,
     ) -> BoxFuture<'_, Result<Self, RaftStartError>> {
         Box::pin(async move {
+            let started_at = clock.monotonic();
             let tasks = parent.child();
             let store = ClusterStore::new();
             let members = gossip.clone();
@@ -178,6 +180,7 @@ impl ManagerHandle {
                 leases: Mutex::default(),
                 history_file,
                 no_leader_since: Mutex::default(),
+                started_at,
             }));
             let control = ControlLoop {
                 forward: manager.forward.clone(),

@@ -10,6 +10,9 @@ use raft::{RaftGroupStatus, RaftRole};
 
 use super::ManagerHandle;
 
+/// Time after its start in which a manager expects gossip to find the leader.
+const FIRST_CONTACT_WAIT: Duration = Duration::from_secs(8);
+
 impl ManagerHandle {
     pub(super) fn report(&self) -> api_system::RaftStatus {
         let status = self.forward.raft.status();
@@ -75,8 +78,12 @@ impl ManagerHandle {
         // one. Gossip reports whether that leader has failed.
         let leader = status.leader.and_then(|leader| status.member(leader)).map(|member| member.node);
         let failed = leader.filter(|leader| *leader != self.forward.me).and_then(|leader| {
-            let member = self.gossip.member(leader).filter(|member| !member.state.is_active())?;
-            Some(self.forward.clock.monotonic().since(member.since))
+            let now = self.forward.clock.monotonic();
+            match self.gossip.member(leader) {
+                Some(member) => (!member.state.is_active()).then(|| now.since(member.since)),
+                // After a restart, `status` contains the leader from the disk, which may never return.
+                None => Some(now.since(self.started_at)).filter(|waited| *waited >= FIRST_CONTACT_WAIT),
+            }
         });
         unanswered.or(failed)
     }

@@ -45,8 +45,9 @@ pub(crate) fn lost_copies(view: &ProblemView<'_>) -> Vec<Problem> {
         };
         Some(Problem { effect: effect.into(), ..problem(copy, "data-lost", summary, since) })
     };
-    let copies = tables.volume_copies.iter().filter(|copy| !copy.is_outdated || copy.is_standby);
-    copies.filter_map(|copy| lost(copy)).collect()
+    // Without a leader, the stored lists of volumes can be older than the records.
+    let copies = tables.volume_copies.iter().filter(|_| view.raft.no_leader_since.is_empty());
+    copies.filter(|copy| !copy.is_outdated || copy.is_standby).filter_map(|copy| lost(copy)).collect()
 }
 
 /// Returns the volumes in use for which another node has different data that no record mentions. This happens after the
