@@ -234,8 +234,8 @@ fn copy_folder(template: &Path, entry: &Path) -> io::Result<()> {
 
 fn conflict(path: &str) -> io::Error {
     invalid(&format!(
-        "both a task and the project have changed {path}. Copy the file into the project with `swarm cp`, or delete it with \
-         `swarm exec`. If no task runs, first return to the previous version with `swarm stack rollback`"
+        "both a task and the project have changed {path}. Copy the file into the project with `swarm cp`, and deploy this \
+         copy before you edit it. Or delete it with `swarm exec`. If no task runs, first return to the previous version with `swarm stack rollback`"
     ))
 }
 

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use model::object::ServiceId;
+use model::object::data_stamp::FoundData;
 use model::object::project_archive::{ARCHIVE_BYTES_MAX, ARCHIVE_ENTRIES_MAX, FileRole, ProjectArchive};
 use model::wire::codec;
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,7 @@ use system::blob::BlobFolder;
 use super::merge::{FileList, FolderMerge, file_list};
 use super::unpack::unpack;
 use crate::folder::handle::{FileHandle, invalid, remove};
+use crate::folder::stamp;
 
 /// Marks a volume that was filled. Containers cannot see the files next to the data, and the engine removes them together
 /// with the volume.
@@ -41,7 +43,9 @@ struct AppliedVersion {
 
 /// Returns `true` if `seed_volume` would unpack its archive.
 pub fn needs_seed(data: &Path) -> io::Result<bool> {
-    Ok(!data.with_file_name(SEEDED_MARKER).try_exists()? && fs::read_dir(data)?.next().is_none())
+    // A task has already used an empty folder with a stamp. A new folder in its place would count as other data.
+    let is_used = matches!(stamp::find(data)?, FoundData::Stamped(_));
+    Ok(!is_used && !data.with_file_name(SEEDED_MARKER).try_exists()? && fs::read_dir(data)?.next().is_none())
 }
 
 /// Fills the folder of a volume with the content of an archive, unless the volume has data or was filled before.

@@ -121,3 +121,17 @@ fn write_of_a_task_between_plan_and_apply_is_a_conflict() {
     assert!(merge.apply(&data, &staging(&data), &new, &volume.blobs).is_err());
     assert_eq!(fs::read_to_string(data.join("d/f")).unwrap(), "t");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn empty_volume_keeps_its_stamp_when_it_gets_its_first_file() {
+    let root = tempfile::tempdir().unwrap();
+    let fixture =
+        VolumeFixture { blobs: ProjectFolders::new(root.path().into()).downloads(), root, role: Code };
+    let (data, own) = (fixture.path("data"), model::object::data_stamp::DataStamp::new(7, 1));
+    fs::create_dir(&data).unwrap();
+    stamp::update(&data, |_| own).unwrap();
+    seed_volume(&data, &fixture.archive(Some("1")), &fixture.blobs).unwrap();
+    assert_eq!(fixture.start(1, 2, Some("1")), (true, Some("1".into())));
+    assert_eq!(stamp::find(&data).unwrap(), FoundData::Stamped(own));
+}
