@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use agent::runtime::docker::{EngineHealth, EngineProgress};
-use api::{EngineInfo, describe_engine, ping_engine};
+use api::{EngineInfo, answers_queries, describe_engine, ping_engine};
 use model::error_chain::Report;
 use model::limits::{DESCRIBE_PERIOD, ENGINE_DESCRIBE_TIME_MAX, ENGINE_SILENCE_MAX};
 use model::object::node::{EngineDescription, NodeProblem, NodeProblemKind};
@@ -149,7 +149,9 @@ impl EngineWatch {
         }
         let began_at = Instant::now();
         let described = describe_engine(&self.socket).await;
-        let timed_out = described.is_err() && began_at.elapsed() >= ENGINE_DESCRIBE_TIME_MAX;
+        let timed_out = described.is_err()
+            && began_at.elapsed() >= ENGINE_DESCRIBE_TIME_MAX
+            && !answers_queries(&self.socket).await;
         let hangs = self.progress.lock().expect("no holder panics").hangs(timed_out);
         if self.state.send_if_modified(|state| std::mem::replace(&mut state.hangs, hangs) != hangs) && hangs {
             warn!(socket = %self.socket.display(), "docker engine completes no operation, this node gets no new containers");

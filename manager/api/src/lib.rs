@@ -66,7 +66,7 @@ pub use access::proposal::{Proposer, admit};
 pub use blobs::needed_blobs;
 pub use cluster::rules as cluster_rules;
 pub use container::serve::TaskContainerServer;
-pub use engine::describe::{EngineInfo, describe_engine, ping_engine};
+pub use engine::describe::{EngineInfo, answers_queries, describe_engine, ping_engine};
 pub use engine::fetch::{ImageFetch, ImageFetcher};
 pub use engine::image_content::image_content;
 pub use engine::program::NodeProgram;

@@ -57,6 +57,14 @@ pub async fn describe_engine(socket: &Path) -> anyhow::Result<EngineInfo> {
     info.map(describe).map_err(anyhow::Error::from)
 }
 
+/// Returns `true` if the engine lists its networks, and reports its version, for which it asks containerd. Unlike the
+/// description, these requests do not wait for the lookups of registries.
+pub async fn answers_queries(socket: &Path) -> bool {
+    let engine = engine_at(socket);
+    let query = |path| engine.get_json_within::<serde::de::IgnoredAny>(ENGINE_SILENCE_MAX, path);
+    tokio::try_join!(query("/version"), query("/networks")).is_ok()
+}
+
 fn engine_at(socket: &Path) -> EngineProxy {
     EngineProxy::new(EngineSettings { socket: Some(socket.into()) }, BackgroundTasks::new())
 }
