@@ -260,7 +260,7 @@ deploy_missing_image() {
 
 repair_migration() { on "$1" mkdir -p /srv/repaired; }
 deploy_failing_migration() {
-  changed_kinds 's/environment: {/depends_on: {migration: {condition: service_completed_successfully}}, &/' |
+  changed_kinds '/depends_on/!s/environment: {/depends_on: {}, &/; s/depends_on: {/&migration: {condition: service_completed_successfully}, /' |
     sed "/^services:/a\\  migration: {image: app, command: busybox ls /srv/repaired, volumes: ['/srv:/srv:ro']}" >bad.yaml
   deploy_bad_version at_once repair_migration $(all_nodes)
 }
