@@ -131,8 +131,8 @@ fn describe_exclusion(tables: &Tables, exclusion: &Exclusion, node: NodeId) -> S
         Exclusion::OfSlot(data, slot) => format!(
             "the {data} on {hostname} belongs to {slot}, and replicas only share it with the label {WRITERS_LABEL}=many"
         ),
-        Exclusion::Unrecorded(data) => {
-            let nodes = tables.reported_stamps(data).filter_map(|(node, _)| tables.nodes.get(node));
+        Exclusion::Unrecorded(data, doubtful) => {
+            let nodes = doubtful.iter().filter_map(|node| tables.nodes.get(*node));
             let nodes = Vec::from_iter(nodes.map(|node| node_reference(tables, node))).join(", ");
             format!(
                 "an earlier cluster has left the {data} on {nodes}, and its latest state is unknown. Select a copy with `swarm \

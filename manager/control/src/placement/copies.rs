@@ -25,8 +25,8 @@ pub enum Exclusion {
     OfSlot(LocalData, String),
     /// This service shares data with the task, and cannot run on the node.
     UnsuitableFor(String),
-    /// The cluster has no record of the copy on the node, and cannot tell whether it is the current one.
-    Unrecorded(LocalData),
+    /// The cluster has no record of the slot's copies on these nodes, and cannot tell which copy is current.
+    Unrecorded(LocalData, BTreeSet<NodeId>),
 }
 
 /// The slot that looks for its copy of the data.
@@ -116,15 +116,19 @@ impl<'a> CopySearch<'a> {
                 sorted.nodes = self.nodes_with_foreign_data(data);
             }
         }
+        let is_of_sibling = |stamp: &DataStamp| has_own_copy && self.excludes(stamp.slot, may_be_lost);
         if (copies.is_empty() || has_own_copy) && !may_be_lost {
-            let doubtful = self.doubtful_nodes(data, &unrecorded, &sorted.nodes);
-            sorted.excluded.extend(doubtful.iter().map(|node| (*node, Exclusion::Unrecorded(data.clone()))));
+            let usable = sorted.nodes.iter().filter(|node| !unrecorded.get(node).is_some_and(is_of_sibling));
+            let doubtful = self.doubtful_nodes(data, &unrecorded, &usable.copied().collect());
+            for node in &doubtful {
+                sorted.excluded.insert(*node, Exclusion::Unrecorded(data.clone(), doubtful.clone()));
+            }
             if !doubtful.is_empty() {
                 sorted.nodes = doubtful;
             }
         }
         for (node, stamp) in &unrecorded {
-            if has_own_copy && self.excludes(stamp.slot, may_be_lost) {
+            if is_of_sibling(stamp) {
                 let owner = format!("{}.{}", own.0, stamp.slot);
                 sorted.excluded.insert(*node, Exclusion::OfSlot(data.clone(), owner));
             }
@@ -164,11 +168,10 @@ impl<'a> CopySearch<'a> {
         let is_suitable =
             |node: &NodeId| self.tables.nodes.get(*node).is_some_and(|node| fits(node, self.spec).is_ok());
         if selected.is_empty() {
-            let is_recorded = |stamp: &DataStamp| {
-                self.tables.copies_of(data).any(|copy| copy.expected.identity == Some(stamp.identity))
-            };
             let is_own = |stamp: &DataStamp| {
-                stamp.is_retired && stamp.slot.max(1) == self.slot.max(1) && !is_recorded(stamp)
+                stamp.is_retired
+                    && stamp.slot.max(1) == self.slot.max(1)
+                    && !is_recorded(self.tables, data, stamp)
             };
             return stamps.iter().filter(|(_, stamp)| is_own(stamp)).map(|(node, _)| *node).collect();
         }
@@ -265,9 +268,13 @@ fn newest_nodes(
     let is_newest = |stamp: &DataStamp| {
         !stamp.is_retired
             && !stamps.values().any(|other| !other.is_retired && other.is_later_state_of(stamp))
-            && !tables.copies_of(data).any(|copy| copy.expected.identity == Some(stamp.identity))
+            && !is_recorded(tables, data, stamp)
     };
     stamps.iter().filter(|(_, stamp)| stamp.slot == slot && is_newest(stamp)).map(|(node, _)| *node).collect()
+}
+
+fn is_recorded(tables: &Tables, data: &LocalData, stamp: &DataStamp) -> bool {
+    tables.copies_of(data).any(|copy| copy.expected.identity == Some(stamp.identity))
 }
 
 /// Returns `true` if the node can be expected to run tasks again soon.
@@ -279,10 +286,40 @@ fn is_in_use(tables: &Tables, node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use model::object::{Task, TaskId, VolumeCopyId};
+    use model::object::{ServiceId, Task, TaskId, VolumeCopyId};
 
     use super::*;
     use crate::problems::testing::TestView;
+
+    fn volume() -> LocalData {
+        LocalData::Volume("data".into())
+    }
+
+    fn sort_for_first_slot(view: &TestView, service: &Service) -> SortedCopies {
+        let search = CopySearch {
+            tables: &view.tables,
+            service,
+            spec: service.spec(),
+            slot: 1,
+            joins_others: true,
+            is_exclusive: true,
+        };
+        search.sort(&volume(), std::iter::empty())
+    }
+
+    /// Each node reports one copy, which is given as its identity, whether it is retired, and its slot.
+    fn sort_unrecorded(stamps: &[(u64, bool, u64)]) -> SortedCopies {
+        let mut view = TestView::new(1, 1);
+        for (node, &(identity, is_retired, slot)) in (1..).zip(stamps) {
+            view.node(node, |node| {
+                let description = node.description.as_mut().unwrap();
+                description.runtimes = vec!["docker".into()];
+                let stamp = DataStamp { identity, generation: 1, is_retired, slot };
+                description.inventory.volumes.insert("data".into(), stamp);
+            });
+        }
+        sort_for_first_slot(&view, &Service::new(ServiceId(1), ServiceSpec::default(), Default::default()))
+    }
 
     #[test]
     fn first_replica_starts_on_a_free_node_after_its_copy_was_deleted() {
@@ -291,54 +328,30 @@ mod tests {
         view.tables.set::<VolumeCopy>(VolumeCopyId(1), None);
         // The copy of a slot without a task still belongs to this slot.
         view.tables.set::<Task>(TaskId(2), None);
-        let search = CopySearch {
-            tables: &view.tables,
-            service: &service,
-            spec: service.spec(),
-            slot: 1,
-            joins_others: true,
-            is_exclusive: true,
-        };
-        let data = LocalData::Volume("data".into());
-        let sorted = search.sort(&data, std::iter::empty());
+        let sorted = sort_for_first_slot(&view, &service);
         assert_eq!(sorted.nodes, BTreeSet::new());
         assert_eq!(Vec::from_iter(sorted.excluded.into_keys()), [NodeId(2), NodeId(3)]);
     }
 
     #[test]
     fn task_waits_unless_the_unrecorded_copies_have_one_current_state() {
-        let data = LocalData::Volume("data".into());
         #[rustfmt::skip]
-        let cases: [(&[_], _, _); 4] = [ // identity of each copy and whether it is retired, nodes, excluded nodes
-            (&[(7, false)],             1, 0),
-            (&[(7, false), (7, true)],  1, 0),
-            (&[(7, true)],              1, 1),
-            (&[(7, false), (8, false)], 2, 2),
+        let cases: [(&[_], _, _); 4] = [ // copies, nodes, excluded nodes
+            (&[(7, false, 1)],                1, 0),
+            (&[(7, false, 1), (7, true, 1)],  1, 0),
+            (&[(7, true, 1)],                 1, 1),
+            (&[(7, false, 1), (8, false, 1)], 2, 2),
         ];
         for (stamps, nodes, excluded) in cases {
-            let mut view = TestView::new(1, 1);
-            for (node, &(identity, is_retired)) in (1..).zip(stamps) {
-                view.node(node, |node| {
-                    let description = node.description.as_mut().unwrap();
-                    description.runtimes = vec!["docker".into()];
-                    description
-                        .inventory
-                        .volumes
-                        .insert("data".into(), DataStamp { identity, generation: 1, is_retired, slot: 1 });
-                });
-            }
-            let service =
-                Service::new(model::object::ServiceId(1), ServiceSpec::default(), Default::default());
-            let search = CopySearch {
-                tables: &view.tables,
-                service: &service,
-                spec: service.spec(),
-                slot: 1,
-                joins_others: true,
-                is_exclusive: true,
-            };
-            let sorted = search.sort(&data, std::iter::empty());
+            let sorted = sort_unrecorded(stamps);
             assert_eq!((sorted.nodes.len(), sorted.excluded.len()), (nodes, excluded), "{stamps:?}");
         }
+    }
+
+    #[test]
+    fn advice_to_delete_unrecorded_copies_omits_the_nodes_of_other_replicas() {
+        let sorted = sort_unrecorded(&[(7, true, 1), (8, false, 2)]);
+        assert_eq!(sorted.nodes, [NodeId(1)].into());
+        assert_eq!(sorted.excluded[&NodeId(1)], Exclusion::Unrecorded(volume(), [NodeId(1)].into()));
     }
 }
