@@ -317,21 +317,23 @@ fn hostname(tables: &Tables, task: &Task) -> Option<String> {
     let service = tables.services.get(task.service)?;
     let spec = service.spec_at(task.spec).filter(|spec| !spec.task.container.hostname.is_empty())?;
     let node = tables.nodes.get(task.node?)?;
-    // A worker reports its own hostname, and could choose any domain.
-    let is_free = spec.task.container.hostname.starts_with("{{") && !node.has_admin_access();
+    let platform = &node.description.as_ref()?.platform;
     let values = TemplateValues {
         service: service.id,
         service_name: &spec.name,
         service_labels: Some(&spec.labels),
         node: node.id,
         node_hostname: node.hostname(),
-        platform: &node.description.as_ref()?.platform,
+        platform,
         task: task.id,
         task_name: &format!("{}.{}.{}", spec.name, task.slot, task.id),
         slot: task.slot,
     };
     let hostname = expand_hostname(&spec.task.container.hostname, &values, HOSTNAME_BYTES_MAX)?;
-    let is_domain = is_free && node.hostname().contains('.') && hostname.contains(node.hostname());
+    // A worker reports its own hostname and platform, so it could claim any domain with them.
+    let is_free = spec.task.container.hostname.starts_with("{{") && !node.has_admin_access();
+    let reported = [node.hostname(), &platform.os, &platform.architecture];
+    let is_domain = is_free && reported.iter().any(|value| value.contains('.') && hostname.contains(value));
     (!is_domain).then(|| hostname.to_ascii_lowercase())
 }
 

@@ -134,6 +134,7 @@ fn endpoint_has_the_expanded_hostname_of_its_task() {
     let mut tables = tables();
     let mut node = Node::new(NODE, NodeRole::Worker, Default::default());
     node.description.get_or_insert_default().hostname = "alpha.test".into();
+    node.description.get_or_insert_default().platform.os = "bank.test".into();
     tables.set(NODE, Some(Arc::new(node)));
     let too_long = "a".repeat(HOSTNAME_BYTES_MAX + 1);
     for (template, expected) in [
@@ -141,6 +142,7 @@ fn endpoint_has_the_expanded_hostname_of_its_task() {
         ("Kafka-{{.Task.Slot}}", "kafka-1"),
         ("db.{{.Node.Hostname}}", "db.alpha.test"),
         ("{{.Node.Hostname}}", ""),
+        ("{{.Node.Platform.OS}}", ""),
         (&too_long, ""),
     ] {
         let mut spec = ServiceSpec::default();
