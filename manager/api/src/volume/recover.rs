@@ -99,10 +99,7 @@ pub(crate) async fn accept(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let request: VolumeRequest = call.json(context).await?;
     let control = context.control()?;
     let tables = control.read().await?;
-    // After machines have formed a new cluster, only they know the volume.
-    let volume = LocalData::Volume(request.name.clone());
-    let is_reported = tables.reported_stamps(&volume).next().is_some();
-    let data = if is_reported { volume } else { find(&tables, &request.name)? };
+    let data = find(&tables, &request.name)?;
     let current: Vec<_> = copies(&tables, &data).into_iter().filter(|copy| !copy.is_outdated).collect();
     let node = match (request.node.as_str(), &current[..]) {
         ("", [copy]) => copy.node,
