@@ -205,17 +205,18 @@ const REMOVED_NODES_MAX: usize = 1_000;
 /// Rejects all removed nodes: those that gossip has recorded, also before a restart, and, on a manager, those in the store.
 fn deny_removed_nodes(running: &RunningNode) {
     let mut denied = running.gossip.denied();
+    let stored = running.file().removed_nodes;
+    let mut removed = stored.clone();
+    removed.extend(denied.iter().filter(|node| !stored.contains(node)));
+    removed.drain(..removed.len().saturating_sub(REMOVED_NODES_MAX));
+    log_save_error(running.update_file(|file| file.removed_nodes = removed));
+
+    denied.extend(stored);
     if let Some(manager) = running.manager()
         && let Some(cluster) = manager.store().snapshot().cluster()
     {
         denied.extend(cluster.denied.keys());
     }
-    let stored = running.file().removed_nodes;
-    let mut removed = stored.clone();
-    removed.extend(running.gossip.denied().into_iter().filter(|node| !stored.contains(node)));
-    denied.extend(&removed);
-    removed.drain(..removed.len().saturating_sub(REMOVED_NODES_MAX));
-    log_save_error(running.update_file(|file| file.removed_nodes = removed));
     running.mesh.deny(denied.clone());
     running.transport.deny(denied);
 }
