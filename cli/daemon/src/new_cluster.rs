@@ -145,3 +145,24 @@ fn demote_other_managers(tables: &Tables, me: NodeId, raft_id: u64, addr: &str) 
     }
     changes
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_nodes_must_report_their_volumes_if_other_managers_were_lost() {
+        for (managers, expected) in [(1, 0), (2, 3)] {
+            let mut tables = Tables::default();
+            for number in 1..=3 {
+                let mut node = Node::new(NodeId(number.into()), NodeRole::Worker, Default::default());
+                node.manager =
+                    (number <= managers).then(|| ManagerRecord { raft_id: number, addr: String::new() });
+                tables.set(node.id, Some(Arc::new(node)));
+            }
+            let changes = demote_other_managers(&tables, NodeId(1), 9, "10.0.0.1:2377");
+            let must_report = |change: &&ProposedChange| matches!(change, ProposedChange::Node(ObjectWrite::Update { value, .. }) if value.status.has_unknown_volumes);
+            assert_eq!(changes.iter().filter(must_report).count(), expected, "{managers} managers");
+        }
+    }
+}

@@ -117,6 +117,18 @@ async fn api_version_in_path_is_lowered_to_the_engine_version() {
 }
 
 #[tokio::test]
+async fn engine_cannot_redirect_a_client() {
+    let engine = FakeEngineSocket::new();
+    let api = served(&engine);
+    let mut client = send(&api, "GET /containers/json HTTP/1.1\r\nHost: x\r\n\r\n").await;
+    let redirect =
+        "HTTP/1.1 307 Temporary Redirect\r\nLocation: /swarm/leave\r\nContent-Length: 3\r\n\r\nabc";
+    engine.next_forwarded().await.respond(redirect).await;
+    let response = read_until(&mut client, "abc").await;
+    assert!(!response.contains("/swarm/leave"), "{response}");
+}
+
+#[tokio::test]
 async fn ping_reports_the_engine_version() {
     let engine = FakeEngineSocket::new();
     let api = served(&engine);

@@ -165,6 +165,15 @@ fn settings_without_the_expected_effect_cause_warnings() {
 }
 
 #[test]
+fn mail_server_behind_the_routing_mesh_causes_a_warning() {
+    for (mode, count) in [("ingress", 1), ("host", 0)] {
+        let ports = json!({"Ports": [{"TargetPort": 25, "PublishedPort": 25, "PublishMode": mode}]});
+        let warned = warnings(&Tables::default(), &read(with("/EndpointSpec", ports)).expect("valid spec"));
+        assert_eq!(warned.iter().filter(|text| text.contains("relays their mail")).count(), count, "{mode}");
+    }
+}
+
+#[test]
 fn unused_settings_cause_warnings() {
     let networks = |network: Value| with("/TaskTemplate/Networks", json!([network]));
     let publishing = |mut spec: Value, published: u16, mode: &str| {
