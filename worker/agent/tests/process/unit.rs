@@ -5,10 +5,11 @@ use std::process::Command;
 
 const UNIT: &str = include_str!("../../../../deploy/swarm.service");
 
-/// Settings of services that do not restrict the processes that a service starts. Three of them are inherited, and
-/// reset for tasks: `UMask`, `LimitNOFILE` and `OOMScoreAdjust`.
-const UNRESTRICTING: [&str; 23] = [
+/// Settings of services that do not restrict the processes that a service starts. Four of them are inherited, and
+/// reset for tasks: `Environment`, `UMask`, `LimitNOFILE` and `OOMScoreAdjust`.
+const UNRESTRICTING: [&str; 24] = [
     "Delegate",
+    "Environment",
     "EnvironmentFile",
     "ExecStart",
     "FileDescriptorStoreMax",
