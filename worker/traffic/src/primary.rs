@@ -1,7 +1,8 @@
 //! Resets the connections to a former primary task as soon as another task has taken its role.
 //!
 //! This node connects to the other members: at once if the primary is in doubt, and otherwise every few seconds, because no
-//! manager may report the change. Only a primary accepts such a connection. Connections to the own address of a task, such as those for replication, are not affected.
+//! manager may report the change. Only a primary accepts such a connection. Connections to the own address of a task, such
+//! as those for replication, are not affected.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -12,7 +12,7 @@ use crate::object::{AccessRole, FeatureLevel, ServiceSpec};
 /// Service label with the dependencies of a service, such as `db:healthy,migrate:completed`.
 pub const AFTER_LABEL: &str = "swarm.after";
 
-/// Ends an entry of the label whose service restarts together with the required service.
+/// With `db:healthy:restart`, a deployment of `db` also restarts the service that has the label.
 pub const RESTART_SUFFIX: &str = ":restart";
 
 /// Beginning of the reason that the tasks of a waiting service show, such as `waiting for db to be healthy`.
@@ -81,8 +81,8 @@ impl ServiceDependency {
     }
 }
 
-/// Returns the dependencies after whose deployment the service runs again: all of a job without a schedule, as in Docker
-/// Compose, and those with `restart`.
+/// Returns the dependencies that restart this service when they are deployed. These are the entries with `:restart`. As in
+/// Docker Compose, a job without a schedule follows all of its dependencies.
 pub fn followed_dependencies(spec: &ServiceSpec) -> impl Iterator<Item = &ServiceDependency> {
     let policy = spec.policy();
     let follows = |dependency: &&ServiceDependency| {

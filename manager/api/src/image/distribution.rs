@@ -139,8 +139,8 @@ async fn describe_image(context: &ApiContext, call: ApiCall, image: String) -> A
     }
 }
 
-/// Returns a task with the image that a stack has built with this name, unless a user has given the name to another image
-/// since then.
+/// Returns the spec of a task that runs the newest build with this image name. Returns `None` if a user has tagged another
+/// image with the name after that build.
 async fn later_build(context: &ApiContext, image: &str) -> Option<TaskSpec> {
     let tables = context.control().ok()?.store().snapshot();
     let NewestBuild { spec, named_at } = newest_build(&tables, image)?;

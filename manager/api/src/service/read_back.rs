@@ -33,8 +33,8 @@ pub(super) fn keep_omitted(next: &mut ServiceSpec, current: &ServiceSpec, order:
     if is_inserted {
         omit(&mut next.task.restart, &current.task.restart, Default::default());
     }
-    // A request with `stop-first` only repeats this order if it has another purpose. If it adds ports or routes, the user may
-    // have chosen the order to keep two versions from overlapping.
+    // Docker's clients send back the order that they have read. `stop-first` counts as such an echo if the request changes the
+    // mode or the container. If the request changes ports or labels, the user may have chosen the order on purpose.
     let has_other_purpose = (next.mode, &next.task.container, next.task.force_update)
         != (current.mode, &current.task.container, current.task.force_update)
         && (&next.endpoint, &next.labels) == (&current.endpoint, &current.labels);

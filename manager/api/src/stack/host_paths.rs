@@ -233,7 +233,8 @@ mod tests {
     use super::*;
 
     /// Places a service with these paths, which may be created. `nodes` contains the paths of the nodes 0 to 2, or `?` for a
-    /// node that does not respond. An empty folder ends with `/`. Returns the spec, and the suitable nodes followed by the paths that are created.
+    /// node that does not respond. An empty folder ends with `/`. Returns the spec, and the suitable nodes followed by the
+    /// paths that are created.
     fn placed(
         tables: &Tables,
         paths: &str,

@@ -258,7 +258,7 @@ fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Prob
     })
 }
 
-/// The node redirects the connections of a task to the addresses of its networks to the mesh.
+/// Reports a network whose subnet overlaps a route of the node. Tasks on this network cannot reach the hosts behind the route.
 fn hidden_route(tables: &Tables, node: &Node) -> Option<Problem> {
     let routes = node
         .description

@@ -344,7 +344,8 @@ impl IsolatedTasks<'_> {
         })
     }
 
-    /// Leaves out containers that may not leave their networks, and those of users, whose networks change while they run.
+    /// Groups the addresses of task containers by the subnets of their networks. Omits tasks that may not connect outside, and
+    /// the containers of users, whose networks can change at any time.
     fn members(&self) -> BTreeMap<BTreeSet<Cidr>, BTreeSet<Ipv4Addr>> {
         let mut members: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for (address, task) in self.attached.containers.all() {

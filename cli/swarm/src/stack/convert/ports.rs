@@ -34,7 +34,7 @@ fn port(port: StackValue<'_>) -> Port {
     }
 }
 
-/// Converts an entry of `expose`. Its first port represents a range, because proxies select the lowest port.
+/// Converts an entry of `expose`. Keeps only the first port of a range, because proxies select the lowest port.
 pub fn exposed(text: &str) -> Result<String, &'static str> {
     let (range, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let first = range.split_once('-').map_or(range, |(first, _)| first).parse::<u16>().ok();

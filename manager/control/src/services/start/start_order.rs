@@ -78,8 +78,8 @@ pub(crate) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
     unmet
 }
 
-/// Returns `true` if the current spec has no tasks yet, and depends on a job that has got a new spec at the same time and
-/// has not completed, or follows a service that has.
+/// Returns `true` if the update of a service has not begun, and must wait for a dependency that the same deployment has
+/// changed. The dependency is either an unfinished job, or a service that restarts this service.
 fn update_awaits_dependency(tables: &Tables, context: &mut ServiceContext) -> bool {
     let service = context.service.clone();
     let labels = &service.spec().labels;

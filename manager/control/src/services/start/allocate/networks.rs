@@ -21,7 +21,7 @@ const NETWORK_SUBNETS_MAX: usize = 16;
 /// Address pool for IPv4 subnets if the cluster has no configured pools. Docker uses the same default for overlay
 /// networks.
 const POOL_V4: &str = "10.0.0.0/8";
-/// Prefix length from which a route of a node probably leads to hosts in all of its parts.
+/// A route with at least this prefix length probably leads to real hosts. A wider route, such as `10.0.0.0/8`, is mostly unused.
 pub const NARROW_ROUTE_LENGTH: u8 = 16;
 const LENGTH_V4: u8 = 24;
 const LENGTH_V6: u8 = 64;
