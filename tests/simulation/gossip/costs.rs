@@ -39,7 +39,8 @@ fn idle_cluster_sends_little_and_makes_no_handshakes() {
             (MANAGERS..NODES).map(|node| world.connections.count(node, world.now)).max().unwrap();
         println!("{NODES} idle nodes: {bytes} bytes per second and node, at most {connections} connections");
         assert_eq!(world.connections.handshakes, 0);
-        assert!(bytes <= 1_200 && connections <= 20, "{bytes} bytes, {connections} connections");
+        // Most seeds have about 15 connections. The highest number in 100 seeds was 23.
+        assert!(bytes <= 1_200 && connections <= 25, "{bytes} bytes, {connections} connections");
     });
 }
 

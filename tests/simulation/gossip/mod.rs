@@ -68,16 +68,16 @@ fn measure_detection(
 #[test]
 fn silent_node_is_detected() {
     println!("nodes   detected by leader: median, 90 %, worst  detected by all: median, 90 %, worst");
+    // With fewer than 40 crashed nodes, the median detection time of some seeds exceeds the limit by chance.
     #[rustfmt::skip]
     let cases = [ // nodes, crashes, simultaneous crashes
         (3, 60, 1),
         (5, 60, 1),
         (50, 40, 1),
-        (200, 10, 3),
+        (200, 14, 3),
     ];
     seeds(1, |seed| {
         for (count, crashes, at_once) in cases {
-            let crashes = sample::rounds(usize::div_ceil(crashes, 3), crashes);
             let (leader, all) = measure_detection(GossipWorld::converged(seed, count), crashes, at_once);
             println!("{count:>5}   {}   {}", leader.line(), all.line());
             assert!(leader.median() <= ms(1_250), "median of {count}: {:?}", leader.median());
