@@ -16,7 +16,9 @@ start_bucket() {
   mkdir s3
   echo '{"identities": [{"name": "test", "actions": ["Admin", "Read", "Write", "List"],
     "credentials": [{"accessKey": "test", "secretKey": "secret-of-the-bucket"}]}]}' >s3.json
-  machines outside setsid -f weed server -dir=s3 -ip="$NET.254" -master.peers=none -master.telemetry=false \
+  # SeaweedFS has sockets with fixed names in /tmp. With this folder as its /tmp, several tests can run at the same time.
+  machines outside setsid -f unshare --mount sh -c 'mount --bind . /tmp && cd /tmp && exec "$@"' - \
+    weed server -dir=s3 -ip="$NET.254" -master.peers=none -master.telemetry=false \
     -master.volumeSizeLimitMB=64 -volume.max=100 -volume.minFreeSpace=1MiB -s3 -s3.config=s3.json -s3.port.iceberg=0 \
     -s3.localSocket=s3.sock -filer.localSocket=filer.sock &>s3.log
   eventually put "http://$NET.254:8333/backups"
