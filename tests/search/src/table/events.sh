@@ -189,7 +189,7 @@ move_volumes() { for name in $VOLUMES; do wait_for swarm volume move "$name" --t
 release_volumes() {
   power_off "$TARGET"
   wait_for is_down "$TARGET"
-  for name in $VOLUMES; do swarm volume release "$name"; done
+  for name in $VOLUMES; do swarm volume release --node-is-off "$name"; done
   sleep 5
   power_on "$TARGET"
 }
