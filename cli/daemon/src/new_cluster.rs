@@ -161,7 +161,10 @@ mod tests {
                 tables.set(node.id, Some(Arc::new(node)));
             }
             let changes = demote_other_managers(&tables, NodeId(1), 9, "10.0.0.1:2377");
-            let must_report = |change: &&ProposedChange| matches!(change, ProposedChange::Node(ObjectWrite::Update { value, .. }) if value.status.has_unknown_volumes);
+            let must_report = |change: &&ProposedChange| match change {
+                ProposedChange::Node(ObjectWrite::Update { value, .. }) => value.status.has_unknown_volumes,
+                _ => false,
+            };
             assert_eq!(changes.iter().filter(must_report).count(), expected, "{managers} managers");
         }
     }

@@ -81,8 +81,8 @@ impl ServiceDependency {
     }
 }
 
-/// Returns the dependencies that restart this service when they are deployed. These are the entries with `:restart`. As in
-/// Docker Compose, a job without a schedule follows all of its dependencies.
+/// Returns the dependencies whose deployment also replaces the tasks of this service. For a server, these are the entries
+/// with `:restart`. For a job without a schedule, these are all entries, as in Docker Compose.
 pub fn followed_dependencies(spec: &ServiceSpec) -> impl Iterator<Item = &ServiceDependency> {
     let policy = spec.policy();
     let follows = |dependency: &&ServiceDependency| {

@@ -79,7 +79,7 @@ pub(crate) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
 }
 
 /// Returns `true` if the update of a service has not begun, and must wait for a dependency that the same deployment has
-/// changed. The dependency is either an unfinished job, or a service that restarts this service.
+/// changed. Two kinds of dependencies count: an unfinished job, and a server for which `follows_update` holds.
 fn update_awaits_dependency(tables: &Tables, context: &mut ServiceContext) -> bool {
     let service = context.service.clone();
     let labels = &service.spec().labels;
