@@ -160,6 +160,11 @@ async fn send_cluster_events(
             () = over => return,
             changes = store.feed().wait_for_changes_after(version) => match changes {
                 Ok(changes) => changes,
+                // The feed has dropped its oldest changes since the request arrived. Nothing has been sent yet.
+                Err(_) if wanted.since.is_some() && version < known => {
+                    version = store.feed().start();
+                    continue;
+                }
                 Err(error) => return debug!(%error, "event stream ended because the client was too slow"),
             },
         };
