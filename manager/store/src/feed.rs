@@ -3,9 +3,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use event_listener::Event;
 use model::object::Version;
+use model::time::Timestamp;
 
 use super::AppliedChange;
 
@@ -13,6 +15,11 @@ use super::AppliedChange;
 /// after the change. The limit is higher than the number of changes in all concurrent proposals of a scheduling
 /// decision, even if they are full.
 const FEED_CHANGES_MAX: usize = 16_384;
+/// How long the feed keeps a change for `swarm events --since`. Old versions of objects take several KiB each, so a
+/// feed that only forgets when it is full would grow for weeks.
+const FEED_KEPT_TIME: Duration = Duration::from_secs(3600);
+/// Number of changes that the feed keeps regardless of their age. Docker keeps 256 events.
+const FEED_OLD_CHANGES_MAX: usize = 512;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FeedError {
@@ -37,11 +44,32 @@ pub struct Feed {
 struct Recent {
     /// The feed contains all changes after this version.
     start: Version,
-    changes: VecDeque<(Version, AppliedChange)>,
+    changes: VecDeque<FeedEntry>,
+}
+
+struct FeedEntry {
+    version: Version,
+    at: Timestamp,
+    change: AppliedChange,
+}
+
+impl Recent {
+    fn drop_oldest(&mut self, now: Timestamp) {
+        while let Some(oldest) = self.changes.front() {
+            let is_old = now.since(oldest.at) > FEED_KEPT_TIME;
+            let limit = if is_old { FEED_OLD_CHANGES_MAX } else { FEED_CHANGES_MAX };
+            // All changes of one version are removed together, so that no reader gets a part of a proposal.
+            if self.changes.len() <= limit && oldest.version > self.start {
+                break;
+            }
+            self.start = oldest.version;
+            self.changes.pop_front();
+        }
+    }
 }
 
 impl Feed {
-    fn advance_to(&self, version: Version) {
+    pub(crate) fn advance_to(&self, version: Version) {
         *self.reached.lock().expect("no holder panics") = version;
         self.advanced.notify(usize::MAX);
     }
@@ -88,24 +116,18 @@ impl Feed {
         if version < recent.start {
             return Err(FeedError::Behind { resume_at: reached.max(recent.start) });
         }
-        let first = recent.changes.partition_point(|(at, _)| *at <= version);
-        let changes: Vec<_> = recent.changes.range(first..).map(|(_, change)| change.clone()).collect();
-        let last = recent.changes.back().map_or(version, |(last, _)| *last);
+        let first = recent.changes.partition_point(|entry| entry.version <= version);
+        let changes: Vec<_> = recent.changes.range(first..).map(|entry| entry.change.clone()).collect();
+        let last = recent.changes.back().map_or(version, |last| last.version);
         Ok((changes, version.max(reached).max(last)))
     }
 
-    pub(crate) fn publish(&self, version: Version, changed: Vec<AppliedChange>) {
+    /// Adds the changes of one log entry. `at` is the newest time in the store.
+    pub(crate) fn publish(&self, version: Version, at: Timestamp, changed: Vec<AppliedChange>) {
         {
             let mut recent = self.recent.lock().expect("no holder panics");
-            recent.changes.extend(changed.into_iter().map(|change| (version, change)));
-            while recent.changes.len() > FEED_CHANGES_MAX {
-                // All changes of one version are removed together, so that no reader gets a part of a proposal.
-                let Some((dropped, _)) = recent.changes.pop_front() else { break };
-                recent.start = dropped;
-                while recent.changes.front().is_some_and(|(at, _)| *at == dropped) {
-                    recent.changes.pop_front();
-                }
-            }
+            recent.changes.extend(changed.into_iter().map(|change| FeedEntry { version, at, change }));
+            recent.drop_oldest(at);
         }
         self.advance_to(version);
     }
@@ -124,6 +146,28 @@ impl Feed {
 mod tests {
     use super::*;
 
+    #[test]
+    fn feed_keeps_the_last_hour_within_its_limits() {
+        const PER_PROPOSAL: usize = 10;
+        #[rustfmt::skip]
+        let cases = [ // seconds between proposals, kept proposals
+            (1,      FEED_CHANGES_MAX / PER_PROPOSAL),
+            (10,     361),
+            (86_400, FEED_OLD_CHANGES_MAX / PER_PROPOSAL),
+        ];
+        for (pause, expected) in cases {
+            let feed = Feed::default();
+            for version in 1..=2_000 {
+                let at = Timestamp::default().plus(Duration::from_secs(version * pause));
+                let change = AppliedChange::Task { before: None, after: None };
+                feed.publish(Version(version), at, vec![change; PER_PROPOSAL]);
+            }
+            let (changes, _) = feed.changes_after(feed.start()).unwrap();
+            assert_eq!(changes.len(), expected * PER_PROPOSAL, "{pause} seconds");
+            assert!(feed.changes_after(Version(feed.start().0 - 1)).is_err());
+        }
+    }
+
     /// Only every second version contains a change. In production, log entries that openraft creates itself contain
     /// none.
     #[test]
@@ -134,7 +178,7 @@ mod tests {
             for version in 1..=VERSIONS {
                 let change = AppliedChange::Task { before: None, after: None };
                 let changes = if version % 2 == 0 { vec![change] } else { vec![] };
-                feed.publish(Version(version), changes);
+                feed.publish(Version(version), Timestamp::default(), changes);
             }
         };
         std::thread::scope(|scope| {

@@ -94,8 +94,9 @@ impl ClusterStore {
     pub fn apply(&self, index: u64, proposal: Proposal) -> ApplyResult {
         let mut tables = self.shared.tables.write().expect("no holder panics");
         let (outcome, changed) = apply::apply(&mut tables, Version(index), proposal);
+        let newest = tables.newest;
         drop(tables);
-        self.shared.feed.publish(Version(index), changed);
+        self.shared.feed.publish(Version(index), newest, changed);
         outcome
     }
 
@@ -103,7 +104,7 @@ impl ClusterStore {
     /// continue.
     pub fn skip_entry(&self, index: u64) {
         self.shared.tables.write().expect("no holder panics").version = Version(index);
-        self.shared.feed.publish(Version(index), Vec::new());
+        self.shared.feed.advance_to(Version(index));
     }
 
     /// Replaces the whole state with a snapshot. Readers of the change feed must then read everything again.
