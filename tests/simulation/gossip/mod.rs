@@ -347,10 +347,18 @@ fn resumed_node_accuses_no_others() {
 
 #[test]
 fn leader_and_denied_nodes_are_known_to_all() {
+    // A node that misses the first announcement learns the leader about a second later.
+    #[rustfmt::skip]
+    let cases = [ // nodes, lost packets in per cent, limit
+        (50,                       0.0, ms(250)),
+        (3,                        1.0, ms(1_500)),
+        (50,                       1.0, ms(1_500)),
+        (sample::rounds(150, 300), 1.0, ms(1_500)),
+    ];
     seeds(sample::rounds(1, 2), |seed| {
-        for count in [3, 50, sample::rounds(150, 300)] {
+        for (count, loss_percent, limit) in cases {
             let mut world = GossipWorld::converged(seed, count);
-            world.network.loss_percent = 1.0;
+            world.network.loss_percent = loss_percent;
             let hinted = |world: &GossipWorld, node: usize| {
                 let hint = world.membership(node).leader();
                 hint.is_some_and(|hint| hint.node == world.nodes[1].id && hint.term == 5)
@@ -361,7 +369,7 @@ fn leader_and_denied_nodes_are_known_to_all() {
             world.with_membership(1, |membership, now| membership.lead(now, 5));
             let took = world.run_until(seconds(5), |world| world.running().all(|index| hinted(world, index)));
             println!("{count} nodes: leader known to all in {took:?}");
-            assert!(took.is_some_and(|took| took <= ms(1_000)), "{count} nodes: {took:?}");
+            assert!(took.is_some_and(|took| took <= limit), "{count} nodes: {took:?}");
 
             let refused = count - 1;
             let denied = RemovedNode { node: world.nodes[refused].id, until: Timestamp(1) };
