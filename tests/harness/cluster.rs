@@ -55,7 +55,7 @@ impl TestCluster {
         let (listen_addr, advertise_addr) = cluster.nodes[0].listen_and_advertise();
         let mut request = InitRequest { listen_addr, advertise_addr, ..InitRequest::default() };
         request.spec.liveness = liveness.into();
-        cluster.init_with(0, &request).await?;
+        cluster.init_with(0, &request).await.with_context(|| cluster.nodes[0].log_tail())?;
         for index in 1..cluster.nodes.len() {
             cluster.join(index, if index < managers { "manager" } else { "worker" }).await?;
         }
