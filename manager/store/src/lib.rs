@@ -75,6 +75,18 @@ impl ClusterStore {
         &self.shared.feed
     }
 
+    /// Waits until the state meets `condition`.
+    pub async fn wait_until(&self, condition: impl Fn(&Tables) -> bool) {
+        loop {
+            let tables = self.snapshot();
+            if condition(&tables) {
+                return;
+            }
+            // The feed can already be ahead of the checked state, and no further write may follow.
+            self.feed().wait_for(Version(tables.version.0 + 1)).await;
+        }
+    }
+
     /// Decodes and applies the log entry at `index`. Only Raft calls this, in log order. After an error, a program with
     /// `level_max` must not apply further entries.
     pub fn apply_entry(
@@ -112,5 +124,23 @@ impl ClusterStore {
         let version = tables.version;
         *self.shared.tables.write().expect("no holder panics") = tables;
         self.shared.feed.reset(version);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn wait_notices_a_write_directly_after_its_check() {
+        let store = ClusterStore::default();
+        let waiting = pin!(store.wait_until(|tables| {
+            store.skip_entry(1);
+            tables.version == Version(1)
+        }));
+        assert!(waiting.poll(&mut Context::from_waker(Waker::noop())).is_ready());
     }
 }

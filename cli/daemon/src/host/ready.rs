@@ -2,7 +2,7 @@
 
 use api::ApiError;
 use model::limits::JOIN_WAIT;
-use model::object::{Node, NodeState, Version};
+use model::object::{Node, NodeState};
 
 use super::NodeHost;
 
@@ -14,15 +14,9 @@ impl NodeHost {
         let Some(running) = self.running() else { return Ok(()) };
         let Some(manager) = running.manager() else { return Ok(()) };
         let is_ready = |node: &Node| node.status.state == NodeState::Ready && node.description.is_some();
-        let ready = async {
-            loop {
-                let tables = manager.store().snapshot();
-                if tables.nodes.get(running.node).is_some_and(|node| is_ready(node)) {
-                    return;
-                }
-                manager.store().feed().wait_for(Version(tables.version.0 + 1)).await;
-            }
-        };
+        let ready = manager
+            .store()
+            .wait_until(|tables| tables.nodes.get(running.node).is_some_and(|node| is_ready(node)));
         tokio::time::timeout(JOIN_WAIT, ready).await.map_err(|_| ApiError::join_timeout())
     }
 }

@@ -11,7 +11,6 @@ use effects::{EffectHost, EffectRunner};
 use gossip::GossipHandle;
 use model::identity::NodeIdentity;
 use model::limits::CONTROL_RETRY;
-use model::object::Version;
 use model::wire::join::KnownManager;
 use system::shutdown::BackgroundTasks;
 use tokio::sync::{mpsc, watch};
@@ -122,18 +121,11 @@ impl ControlLoop {
     /// shortly after the first leader is elected. Returns `false` if the leadership ends first.
     async fn wait_for_cluster(&self, term: u64) -> bool {
         let mut leadership = self.forward.raft.watch_leadership();
-        let store = &self.forward.store;
-        while store.snapshot().cluster().is_none() {
-            let next = Version(store.feed().applied_version().0 + 1);
-            tokio::select! {
-                () = store.feed().wait_for(next) => {}
-                ended = leadership.wait_for(|now| !now.is_me || now.term != term) => {
-                    drop(ended);
-                    return false;
-                }
-                () = self.tasks.stopping() => return false,
-            }
+        tokio::select! {
+            biased;
+            () = self.forward.store.wait_until(|tables| tables.cluster().is_some()) => true,
+            _ = leadership.wait_for(|now| !now.is_me || now.term != term) => false,
+            () = self.tasks.stopping() => false,
         }
-        true
     }
 }
