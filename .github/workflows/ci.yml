@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 90
     # .ci/run needs root on Debian 12. Its tests start engines, and create namespaces, disks and control groups.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns=host
       # Engines cannot store their layers in the overlay file system of this container.
       volumes:

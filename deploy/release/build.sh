@@ -28,6 +28,7 @@ compile() (
   targets=()
   for platform in "$@"; do
     target=${TARGETS[$platform]:?unknown platform}
+    rustup target list --installed | grep -x "$target" >/dev/null || rustup target add "$target"
     targets+=("--target=${target/%-gnu/-gnu.$GLIBC}")
   done
   SWARM_COMMIT=$(git rev-parse --short=12 HEAD) cargo zigbuild --locked --profile dist --no-default-features \

@@ -343,8 +343,8 @@ async fn node_with_an_expired_certificate_returns_unless_it_was_removed() {
     let clock = wall_clock();
     let nodes = options(1, 2).into_iter().map(|node| clock.apply_to(node)).collect();
     let mut cluster = TestCluster::with_options(1, nodes).await.unwrap();
-    for index in 0..3 {
-        cluster.nodes[index].kill();
+    for node in &mut cluster.nodes[..3] {
+        node.kill();
     }
     // The only manager renews its own certificate first. It can do so, because its Raft log contains the key of the
     // root CA.

@@ -216,7 +216,7 @@ async fn apply_event(
 /// Changes the services all the time through random managers, until the test stops this task.
 async fn update_services_until_stopped(managers: Vec<PathBuf>, seed: u64) {
     let mut random = SeededRandom::new(seed, "changes");
-    for version in 0_u64.. {
+    for version in 0..=u64::MAX {
         let client = NodeClient::new(managers[below(&mut random, managers.len())].clone());
         let (name, _, most, _) = SERVICES[below(&mut random, SERVICES.len())];
         let replicas = below(&mut random, most + 1);

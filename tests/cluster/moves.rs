@@ -156,8 +156,8 @@ async fn worker_learns_the_new_address_of_the_only_manager() {
 async fn managers_with_new_addresses_find_each_other_through_a_worker() {
     let hosts = netns::hosts(4);
     let mut cluster = cluster_on_hosts(&hosts, 3).await;
-    for index in 0..3 {
-        cluster.nodes[index].stop().await.unwrap();
+    for node in &mut cluster.nodes[..3] {
+        node.stop().await.unwrap();
     }
     for index in 0..3 {
         move_host(&mut cluster, &hosts, index);

@@ -200,8 +200,8 @@ async fn paused_leader_is_replaced_and_steps_down() {
 async fn lost_quorum_is_reported_and_returns_with_another_manager() {
     let mut cluster = TestCluster::new(3, 1).await.unwrap();
     let worker = cluster.client(0).node(cluster.id(3)).await.unwrap();
-    for index in 1..3 {
-        cluster.nodes[index].kill();
+    for node in &mut cluster.nodes[1..3] {
+        node.kill();
     }
     let client = cluster.client(0);
     // The last manager may consider itself the leader for a moment. After that, it must report the lost quorum.
@@ -254,8 +254,8 @@ async fn force_new_cluster_keeps_the_state_of_the_last_manager() {
         .unwrap();
     // This read waits until the surviving manager has the label.
     let before = cluster.client(2).swarm().await.unwrap();
-    for index in 0..2 {
-        cluster.nodes[index].kill();
+    for node in &mut cluster.nodes[..2] {
+        node.kill();
     }
     let addr = cluster.nodes[2].addr().to_string();
     let request = InitRequest {

@@ -48,10 +48,10 @@ fn build() -> PathBuf {
 }
 
 /// Returns the folder of the build profile: `…/target/debug` for the test program
-/// `…/target/debug/deps/cluster-0123456789abcdef`.
+/// `…/target/debug/build/cluster/0123456789abcdef/out/cluster-0123456789abcdef`.
 fn profile_folder(test: &Path) -> PathBuf {
     let folder = test.parent().expect("the test program is in a folder");
-    if folder.ends_with("deps") { folder.parent().unwrap_or(folder).into() } else { folder.into() }
+    if folder.ends_with("out") { folder.ancestors().nth(4).unwrap_or(folder).into() } else { folder.into() }
 }
 
 #[cfg(test)]
@@ -61,8 +61,8 @@ mod tests {
     #[test]
     fn profile_folder_is_found_from_test_program() {
         for (test, folder) in [
-            ("/a/target/debug/deps/cluster-01", "/a/target/debug"),
-            ("/a/target/release/deps/failover-01", "/a/target/release"),
+            ("/a/target/debug/build/cluster/01/out/cluster-01", "/a/target/debug"),
+            ("/a/target/release/build/benches/01/out/measure-01", "/a/target/release"),
             ("/a/target/debug/x", "/a/target/debug"),
         ] {
             assert_eq!(profile_folder(Path::new(test)), Path::new(folder));

@@ -151,8 +151,9 @@ mod tests {
         ];
         for (client, url, first_line, next_byte) in cases {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let matcher =
-                Matcher::builder().all(format!("http://me:pw@{}", listener.local_addr().unwrap())).build();
+            let matcher = Matcher::builder()
+                .all(format!("http://me:pw@{}", listener.local_addr().unwrap()))
+                .build_lossy();
             let request = Request::get(url).body(Bytes::new()).unwrap();
             let proxy = matcher.intercept(request.uri());
             let serving = async {

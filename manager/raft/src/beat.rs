@@ -1,7 +1,7 @@
-//! Sends the heartbeats of a leader, and controls the election timer of openraft.
+//! Switches the timers of openraft on and off.
 //!
-//! The timer of openraft wakes the processor five times per heartbeat interval. To save energy on idle machines, it
-//! only runs while this member may have to start an election. A leader gets its heartbeats from this module instead.
+//! Openraft reads the lease of the leader only at its start, but a large cluster needs a longer lease. This module
+//! therefore disables elections until the longer lease has expired.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -36,55 +36,36 @@ impl LeaderContact {
     }
 }
 
-/// What this member does for heartbeats and elections, until its role changes or the next check is due.
-#[derive(Debug, PartialEq, Eq)]
-enum TimerAction {
-    /// This leader is the only member, so it sends no heartbeats.
-    Wait,
-    Heartbeat,
-    /// This member follows a leader whose lease expires after this duration. No election can start before.
-    WaitForLease(Duration),
-    /// The lease of the leader has expired, so the timer of openraft runs and can start an election.
-    RunElectionTimer,
+/// Returns how long the lease of the leader still lasts, or `None` if this member may start an election.
+fn remaining_lease(silence: Option<Duration>, timing: RaftTiming) -> Option<Duration> {
+    timing.election_max.checked_sub(silence?).filter(|rest| !rest.is_zero())
 }
 
-fn timer_action(leads: bool, members: usize, silence: Option<Duration>, timing: RaftTiming) -> TimerAction {
-    match (leads, silence) {
-        (true, _) if members == 1 => TimerAction::Wait,
-        (true, _) => TimerAction::Heartbeat,
-        (false, Some(silence)) if silence < timing.election_max => {
-            TimerAction::WaitForLease(timing.election_max - silence)
-        }
-        (false, _) => TimerAction::RunElectionTimer,
-    }
-}
-
-/// Sends heartbeats and controls the election timer until openraft stops.
+/// Controls the timers until openraft stops.
 pub async fn run(raft: &OpenRaft, timing: RaftTiming, leader_contact: &LeaderContact, store: &ClusterStore) {
     let mut metrics = raft.server_metrics();
+    let timers = raft.runtime_config();
     loop {
         let (leads, members) = {
             let now = metrics.borrow_and_update();
             (now.state == ServerState::Leader, now.membership_config.nodes().count())
         };
         let timing = timing.for_nodes(store.snapshot().nodes.len());
-        let beat = timer_action(leads, members, leader_contact.elapsed(), timing);
-        raft.runtime_config().tick(beat == TimerAction::RunElectionTimer);
-        let rest = match beat {
-            TimerAction::Wait => None,
-            TimerAction::Heartbeat => {
-                if raft.trigger().heartbeat().await.is_err() {
-                    return;
-                }
-                Some(timing.heartbeat)
-            }
-            TimerAction::WaitForLease(rest) => Some(rest),
-            TimerAction::RunElectionTimer => Some(timing.election_max),
-        };
+        let lease = if leads { None } else { remaining_lease(leader_contact.elapsed(), timing) };
+        // Each of these calls wakes openraft, even if it changes nothing.
+        if timers.is_elect_enabled() != lease.is_none() {
+            timers.elect(lease.is_none());
+        }
+        // A single member has nobody to send heartbeats to.
+        if timers.is_tick_enabled() != (members > 1) {
+            timers.tick(members > 1);
+        }
         let changed = metrics.changed();
-        let ended = match rest {
-            None => changed.await.is_err(),
-            Some(rest) => tokio::time::timeout(rest, changed).await.is_ok_and(|changed| changed.is_err()),
+        let ended = if leads {
+            changed.await.is_err()
+        } else {
+            let next_check = lease.unwrap_or(timing.election_max);
+            tokio::time::timeout(next_check, changed).await.is_ok_and(|changed| changed.is_err())
         };
         if ended {
             return;
@@ -98,35 +79,20 @@ mod tests {
     use model::object::cluster::LivenessPreset;
 
     #[test]
-    fn only_the_leader_of_a_large_cluster_can_be_silent_for_seconds() {
-        for (nodes, silence_ms, is_replaced) in [(16, 450, true), (200, 3_000, false), (10_000, 4_450, true)]
-        {
-            let timing = RaftTiming::of(LivenessPreset::Lan).for_nodes(nodes);
-            let action = timer_action(false, 3, Some(Duration::from_millis(silence_ms)), timing);
-            assert_eq!(action == TimerAction::RunElectionTimer, is_replaced, "{nodes} nodes");
-        }
-    }
-
-    #[test]
-    fn election_timer_runs_only_after_the_leader_lease_has_expired() {
-        let timing = RaftTiming::of(LivenessPreset::Lan);
-        let ms = Duration::from_millis;
+    fn elections_wait_for_the_lease_which_is_longer_in_a_large_cluster() {
         #[rustfmt::skip]
-        let cases = [ // is leader, members, time since the last message from the leader, action
-            (true,  1, None,          TimerAction::Wait),
-            (true,  3, Some(ms(900)), TimerAction::Heartbeat),
-            (false, 3, Some(ms(0)),   TimerAction::WaitForLease(ms(450))),
-            (false, 3, Some(ms(449)), TimerAction::WaitForLease(ms(1))),
-            (false, 3, Some(ms(450)), TimerAction::RunElectionTimer),
-            (false, 3, None,          TimerAction::RunElectionTimer),
-            (false, 1, None,          TimerAction::RunElectionTimer),
+        let cases = [ // nodes, milliseconds since the last message from the leader, an election can start
+            (16,     None,        true),
+            (16,     Some(0),     false),
+            (16,     Some(449),   false),
+            (16,     Some(450),   true),
+            (200,    Some(3_000), false),
+            (10_000, Some(4_450), true),
         ];
-        for (leads, members, silence, expected) in cases {
-            assert_eq!(
-                timer_action(leads, members, silence, timing),
-                expected,
-                "{leads} {members} {silence:?}"
-            );
+        for (nodes, silence, can_elect) in cases {
+            let timing = RaftTiming::of(LivenessPreset::Lan).for_nodes(nodes);
+            let lease = remaining_lease(silence.map(Duration::from_millis), timing);
+            assert_eq!(lease.is_none(), can_elect, "{nodes} nodes, {silence:?} ms");
         }
     }
 }

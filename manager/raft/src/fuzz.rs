@@ -18,7 +18,7 @@ use store::Proposal;
 use super::acknowledged::AcknowledgedEntry;
 use super::log_file::RaftDataOwner;
 use super::message::{
-    AppendReply, RaftHello, RaftRequest, RaftRequestBody, SnapshotOffer, SnapshotReply, StreamAppendReply,
+    RaftHello, RaftRequest, RaftRequestBody, SnapshotOffer, SnapshotReply, StreamAppendReply,
     TransferLeaderReply, VoteReply,
 };
 use super::seal::{KEY_BYTES, RecordCipher};
@@ -27,12 +27,8 @@ use super::types::{
     EncodedProposal, LogEntry, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote, entry_bytes,
 };
 
-const READERS: [fn(&[u8]); 13] = [
-    |bytes| {
-        if let Some(RaftRequest { body: RaftRequestBody::Append(request), .. }) = read(bytes) {
-            request.entries.iter().for_each(look_at);
-        }
-    },
+const READERS: [fn(&[u8]); 12] = [
+    check::<RaftRequest>,
     |bytes| {
         if let Some(request) = read::<AppendEntriesRequest<TypeConfig>>(bytes) {
             request.entries.iter().for_each(look_at);
@@ -45,7 +41,6 @@ const READERS: [fn(&[u8]); 13] = [
     },
     check::<RaftHello>,
     check::<SnapshotOffer>,
-    check::<AppendReply>,
     check::<StreamAppendReply>,
     check::<VoteReply>,
     check::<TransferLeaderReply>,
@@ -102,24 +97,23 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         EntryPayload::Blank,
     ];
     let entries: Vec<LogEntry> = payloads.into_iter().map(|payload| LogEntry { log_id, payload }).collect();
-    let append = AppendEntriesRequest {
+    let append = AppendEntriesRequest::<TypeConfig> {
         vote,
         prev_log_id: Some(log_id),
         entries: entries.clone(),
         leader_commit: Some(log_id),
     };
-    let ballot = VoteRequest::new(vote, Some(log_id));
+    let ballot = VoteRequest::<TypeConfig>::new(vote, Some(log_id));
     let offer = SnapshotOffer { hello, vote, meta: SnapshotMeta::default() };
     vec![
-        seed(0, &RaftRequest { hello, body: RaftRequestBody::Append(append.clone()) }),
         seed(0, &RaftRequest { hello, body: RaftRequestBody::Vote(ballot) }),
         seed(1, &append),
         seed(2, &entries[0]),
         seed(2, &entries[1]),
         seed(3, &hello),
         seed(4, &offer),
-        seed(10, &vote),
-        seed(11, &log_id),
+        seed(9, &vote),
+        seed(10, &log_id),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! Runs one instance of openraft, and hands its state over to the next instance after a restart.
 //!
 //! Openraft reads its timing only at the start, so a new timing requires a new instance. The restart takes
-//! milliseconds: the log, the snapshots and the state stay open, and a leader remains the leader in the same term.
+//! milliseconds: the log, the snapshots and the state stay open, and the leader starts an election at once.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -110,9 +110,8 @@ impl RaftComponents {
             failure: self.failure.clone(),
         };
         let raft = OpenRaft::new(self.raft_id, Arc::new(config), network, self.log.clone(), machine).await;
-        let cause =
-            |error: openraft::errors::Fatal<_>| self.failure.get().unwrap_or_else(|| error.to_string());
-        let raft = raft.map_err(|error| RaftStartError::Raft(cause(error)))?;
+        let raft = raft
+            .map_err(|error| RaftStartError::Raft(self.failure.get().unwrap_or_else(|| error.to_string())))?;
         // Wait until openraft responds, because its metrics are incomplete until then. An error needs no handling here,
         // because `RaftShared::monitor` reports it.
         let _ = raft.with_raft_state(|_| ()).await;
@@ -140,13 +139,15 @@ impl RaftComponents {
 }
 
 impl RaftInstance {
-    /// If this manager is the leader, waits until it accepts writes again. For this, a majority must first respond to
-    /// the new instance. Gives up after `election_max`, because the other managers may then have elected another
-    /// leader.
+    /// If this manager was the leader, waits until it is elected again and accepts writes. Gives up after
+    /// `election_max`, because the other managers may then have elected another leader.
     pub async fn ready(&self) {
         let mut metrics = self.raft.metrics();
-        let is_ready =
-            |now: &RaftMetrics<_>| now.state != ServerState::Leader || now.last_quorum_acked.is_some();
+        let is_ready = |now: &RaftMetrics<_>| match now.state {
+            ServerState::Candidate => false,
+            ServerState::Leader => now.last_quorum_acked.is_some(),
+            ServerState::Follower | ServerState::Learner | ServerState::Shutdown => true,
+        };
         let _ = tokio::time::timeout(self.timing.election_max, metrics.wait_until(is_ready)).await;
     }
 
@@ -162,8 +163,10 @@ impl RaftInstance {
 /// Starts an election immediately if this manager is the only voter. It need not wait for the election timeout, because
 /// there is no other leader.
 async fn elect_alone(raft: &OpenRaft, raft_id: u64) {
+    let state = raft.server_metrics().borrow_watched().state;
     // The election can only fail if openraft has stopped, which `RaftShared::monitor` reports.
     if is_only_voter(raft, raft_id)
+        && !matches!(state, ServerState::Candidate | ServerState::Leader)
         && let Err(error) = raft.trigger().elect(false).await
     {
         warn!(%error, "cannot start an election");
@@ -184,9 +187,8 @@ fn config(timing: RaftTiming, continues: bool) -> Result<Config, RaftStartError>
         election_timeout_min: ms(timing.election_min),
         election_timeout_max: ms(timing.election_max),
         enable_pre_vote: Some(true),
-        // A leader remains the leader when openraft restarts, because `RaftComponents` keeps the current state in
-        // memory. After a start from disk, the commit index and the state can be outdated, so a new election is
-        // necessary.
+        // After a restart of openraft, the former leader starts an election at once. After a start from disk, the others
+        // have probably elected another leader, which this election would disturb.
         enable_leader_restore: Some(continues),
         // `compact` handles snapshots and log cleanup, because users can change these settings at run time.
         snapshot_policy: openraft::SnapshotPolicy::Never,

@@ -2,7 +2,7 @@
 //!
 //! - `handle`: starts, stops and reconfigures a member. `instance`: runs openraft from its start to its stop or
 //!   restart.
-//! - `beat`: sends heartbeats and controls the election timer.
+//! - `beat`: switches the timers of openraft on and off.
 //! - `propose`: writes and linearizable reads. `write_queue`: combines concurrent writes.
 //! - `membership`: adds and removes members. `status`: reports the state.
 //! - `folder`: the files on disk and their owner. `force`: starts a new group from one surviving manager. `restore`:

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 /// Size of the first page of the file. This page is hidden from the database and contains the number of the last
 /// acknowledged commit. It is as large as a database page, so that all pages stay aligned.
@@ -92,7 +92,7 @@ impl LogDisk {
     /// Stores the number of a database commit in the first page of the Raft log's file. Call this when the commit is on
     /// disk, before acknowledging it.
     pub fn acknowledge(&self, commit: u64) -> io::Result<()> {
-        self.0.disk.write(0, &mark(commit))
+        Ok(self.0.disk.write(0, &mark(commit))?)
     }
 
     /// Rejects all further writes to the file of the Raft log.
@@ -104,10 +104,10 @@ impl LogDisk {
     fn change(
         &self,
         change: impl FnOnce() -> DiskChange,
-        on_disk: impl FnOnce(&dyn StorageBackend) -> io::Result<()>,
-    ) -> io::Result<()> {
+        on_disk: impl FnOnce(&dyn StorageBackend) -> Result<(), BackendError>,
+    ) -> Result<(), BackendError> {
         if self.0.closed.load(Ordering::SeqCst) {
-            return Err(io::Error::other("the Raft log is closed"));
+            return Err(io::Error::other("the Raft log is closed").into());
         }
         if let Some(pending) = &mut *self.pending() {
             let change = change();
@@ -126,34 +126,34 @@ impl LogDisk {
 }
 
 impl StorageBackend for LogDisk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let pending = self.pending().as_ref().map(|pending| pending.length);
         Ok(pending.map_or_else(|| self.0.disk.len(), Ok)? - FIRST_PAGE_BYTES)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let offset = offset + FIRST_PAGE_BYTES;
         if let Some(pending) = &*self.pending() {
-            return pending.read(&*self.0.disk, offset, out);
+            return Ok(pending.read(&*self.0.disk, offset, out)?);
         }
         self.0.disk.read(offset, out)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let length = length + FIRST_PAGE_BYTES;
         self.change(|| DiskChange::SetLength(length), |disk| disk.set_len(length))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.change(|| DiskChange::Sync, |disk| disk.sync_data())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let offset = offset + FIRST_PAGE_BYTES;
         self.change(|| DiskChange::Write { offset, data: data.into() }, |disk| disk.write(offset, data))
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.0.disk.close()
     }
 }

@@ -9,7 +9,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::ops::Range;
+use std::ops::{Bound, Range};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,9 @@ use std::sync::{Arc, Mutex};
 use model::object::ClusterId;
 use model::wire::codec::{self, DecodeError};
 use redb::backends::FileBackend;
-use redb::{Database, ReadableDatabase, ReadableTableMetadata, StorageBackend, TableDefinition};
+use redb::{
+    Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageBackend, TableDefinition,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -147,7 +149,13 @@ pub fn file_backend(path: &Path) -> Result<FileBackend, LogFileError> {
         OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)
     };
     let file = open(path).map_err(|source| error(redb::Error::Io(source)))?;
-    FileBackend::new(file).map_err(|source| error(source.into()))
+    let backend = FileBackend::new(file);
+    // The database cannot lock the file through `LogDisk`.
+    match backend.try_lock_range(Bound::Unbounded, Bound::Unbounded) {
+        Ok(true) => Ok(backend),
+        Ok(false) => Err(error(redb::Error::DatabaseAlreadyOpen)),
+        Err(source) => Err(error(source.into())),
+    }
 }
 
 impl LogFile {

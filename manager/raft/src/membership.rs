@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::NodeId;
 use openraft::ChangeMembers;
+use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::sync::MutexGuard;
@@ -151,7 +152,12 @@ impl RaftHandle {
     async fn apply(&self, changes: MembershipChange, retain: bool) -> Result<(), MembershipError> {
         let shared = &self.shared;
         let (instance, _call) = shared.call().await;
-        match shared.wait_unless_quorum_lost(instance.raft.change_membership(changes, retain)).await {
+        let change = async {
+            // A new leader refuses changes until its first entry is committed. A linearizable read waits for this entry.
+            let _ = instance.raft.ensure_linearizable(ReadPolicy::ReadIndex).await; // the change reports errors, too
+            instance.raft.change_membership(changes, retain).await
+        };
+        match shared.wait_unless_quorum_lost(change).await {
             None => Err(MembershipError::Uncertain),
             Some(Ok(_)) => Ok(()),
             Some(Err(error)) => Err(shared.change_error(error)),
@@ -195,6 +201,9 @@ impl RaftShared {
                 }
                 ChangeMembershipError::UnsupportedMembershipTransition(_)
                 | ChangeMembershipError::UncommittedLeaderLog(_)
+                | ChangeMembershipError::UnprovenReadWriteIntersection(_)
+                | ChangeMembershipError::WriteVoterWithoutReceiveLogs(_)
+                | ChangeMembershipError::UserDefined(_)
                 | ChangeMembershipError::NodeMetadataChanged(_) => {
                     MembershipError::Refused(error.to_string())
                 }

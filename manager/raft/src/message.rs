@@ -9,8 +9,8 @@
 use std::net::SocketAddr;
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,6 @@ pub struct RaftRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub enum RaftRequestBody {
-    Append(AppendEntriesRequest<TypeConfig>),
     Vote(VoteRequest<TypeConfig>),
     PreVote(VoteRequest<TypeConfig>),
     TransferLeader(TransferLeaderRequest<TypeConfig>),
@@ -53,7 +52,6 @@ pub struct SnapshotOffer {
 
 pub type Reply<T> = Result<T, RaftRefusal>;
 
-pub type AppendReply = Reply<AppendEntriesResponse<TypeConfig>>;
 pub type StreamAppendReply = Reply<StreamAppendResult<TypeConfig>>;
 pub type VoteReply = Reply<VoteResponse<TypeConfig>>;
 pub type TransferLeaderReply = Reply<TransferLeaderResponse<TypeConfig>>;

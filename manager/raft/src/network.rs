@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::stream::unfold;
+use futures_util::stream::{iter, unfold};
 use model::error_chain::Report;
 use model::limits::{FRAME_BYTES_MAX, SNAPSHOT_CHUNK_TIME_MAX};
 use model::object::NodeId;
@@ -24,8 +24,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use serde::de::DeserializeOwned;
 use store::ClusterStore;
@@ -243,15 +243,16 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(RaftRequestBody::Append(request), self.response_wait(&option)).await
+    ) -> AppendOutcome {
+        let outcome = self.stream_append(iter([request]), option).await?.next().await;
+        outcome.unwrap_or_else(|| Err(RPCError::Unreachable(self.unreachable(&MessageError::Ended.into()))))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RPCError<TypeConfig>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendOutcome>, RPCError<TypeConfig>>>
     where
         S: futures_util::Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -283,7 +284,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
                 let answer = exchange.next().await?;
                 Some((answer, exchange))
             });
-            Ok(Box::pin(answers) as BoxStream<'s, AppendResult>)
+            Ok(Box::pin(answers) as BoxStream<'s, AppendOutcome>)
         })
     }
 
@@ -340,7 +341,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
 }
 
 type Sending<'s> = Pin<Box<dyn Future<Output = Result<(), MessageError>> + Send + 's>>;
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 /// Append requests that were sent and have no response yet, oldest first.
 type PendingAppends = Arc<Mutex<VecDeque<SentRequest>>>;
 
@@ -365,14 +366,14 @@ struct AppendExchange<'s> {
 }
 
 impl AppendExchange<'_> {
-    async fn next(&mut self) -> Option<AppendResult> {
+    async fn next(&mut self) -> Option<AppendOutcome> {
         if self.ended {
             return None;
         }
         match self.answer().await {
             Ok(Some(Ok(answer))) => {
                 self.ended = answer.is_err();
-                Some(Ok(answer))
+                Some(Ok(answer.map_err(Into::into)))
             }
             Ok(None) => {
                 self.ended = true;
@@ -383,7 +384,7 @@ impl AppendExchange<'_> {
         }
     }
 
-    fn fail(&mut self, error: RaftCallError) -> AppendResult {
+    fn fail(&mut self, error: RaftCallError) -> AppendOutcome {
         self.ended = true;
         Err(RPCError::Unreachable(self.client.unreachable(&error)))
     }

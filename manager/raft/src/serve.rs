@@ -15,7 +15,7 @@ use model::limits::{FRAME_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_TIME_M
 use model::object::NodeId;
 use model::time::Clock;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use system::frame::{MessageError, expect_message, read_frame, read_message, write_message};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
@@ -26,7 +26,7 @@ use super::beat::LeaderContact;
 use super::failure::{FailureLatch, StopReason};
 use super::log::LogStore;
 use super::message::{
-    AppendReply, RaftHello, RaftRefusal, RaftRequest, RaftRequestBody, Reply, SnapshotOffer, SnapshotReply,
+    RaftHello, RaftRefusal, RaftRequest, RaftRequestBody, Reply, SnapshotOffer, SnapshotReply,
     StreamAppendReply, TransferLeaderReply, VoteReply,
 };
 use super::snapshot::{SnapshotFile, Snapshots};
@@ -106,17 +106,6 @@ impl RaftServer {
         let allowed = self.check(from, hello);
         let send = &mut stream.send;
         match body {
-            RaftRequestBody::Append(request) => {
-                let allowed = match allowed {
-                    Ok(()) => self.check_entries(&request).await,
-                    refused => refused,
-                };
-                let reply: AppendReply = match allowed {
-                    Ok(()) => self.raft.append_entries(request).await.map_err(failed),
-                    Err(refusal) => Err(refusal),
-                };
-                write_message(send, &reply).await?;
-            }
             RaftRequestBody::Vote(request) => {
                 let reply: VoteReply = match allowed.and_then(|()| self.check_votes()) {
                     Ok(()) => self.raft.vote(request).await.map_err(failed),
@@ -166,10 +155,10 @@ impl RaftServer {
         while let Some(answer) = answers.next().await {
             // Only messages that this member accepts count as contact with the leader. Messages from a former leader
             // must not delay an election.
-            if let Ok(Ok(_) | Err(StreamAppendError::Conflict(_))) = &answer {
+            if let Ok(Ok(_) | Err(AppendError::Conflict { .. })) = &answer {
                 self.leader_contact.note();
             }
-            let reply: StreamAppendReply = answer.map_err(failed);
+            let reply: StreamAppendReply = answer.map(|answer| answer.map_err(Into::into)).map_err(failed);
             write_message(&mut send, &reply).await?;
         }
         Ok(send.shutdown().await.map_err(MessageError::Io)?)

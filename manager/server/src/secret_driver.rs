@@ -121,7 +121,7 @@ impl SecretDrivers {
                 tokio::select! {
                     changed = queries.changed() => match changed {
                         Ok(()) => break,
-                        Err(_) => return pending().await, // the session has ended, so this future is dropped
+                        Err(_) => pending().await, // the session has ended, so this future is dropped
                     },
                     Some(_) = requests.next() => {}
                 }

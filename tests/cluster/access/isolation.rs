@@ -228,7 +228,11 @@ async fn worker_certificate_gives_access_only_to_its_own_tasks_and_secrets() {
         params.distinguished_name.push(DnType::CommonName, other.node.to_string());
         params.distinguished_name.push(DnType::OrganizationalUnitName, "swarm-manager");
         params.distinguished_name.push(DnType::OrganizationName, other.cluster.to_string());
-        let csr = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().der().to_vec();
+        let csr = params
+            .serialize_request(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap()
+            .der()
+            .to_vec();
         let mut stream = transport.open(manager, StreamKind::Renew).await.unwrap();
         write_message(&mut stream.send, &RenewRequest { csr }).await.unwrap();
         let answer: NodeJoinResponse = expect_message(&mut stream.recv, FRAME_BYTES_MAX).await.unwrap();

@@ -88,7 +88,7 @@ impl Drop for CfsslServer {
 fn config(root: &RootAuthority, cluster_root_pem: &str) -> ServerConfig {
     let key = KeyPair::from_pem(root.key_pem().reveal()).unwrap();
     let issuer = Issuer::from_ca_cert_pem(root.certificate_pem(), key).unwrap();
-    let own = KeyPair::generate().unwrap();
+    let own = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate =
         CertificateParams::new(vec!["127.0.0.1".into()]).unwrap().signed_by(&own, &issuer).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());

@@ -78,7 +78,7 @@ fn regions(pid: u32) -> std::io::Result<Vec<(u64, u64)>> {
         let (begin, end) = range.split_once('-')?;
         let is_data = rest.starts_with("rw");
         let number = |text| u64::from_str_radix(text, 16).ok();
-        Some((number(begin)?, number(end)?)).filter(|_| is_data)
+        is_data.then_some((number(begin)?, number(end)?))
     };
     Ok(maps.lines().filter_map(region).collect())
 }

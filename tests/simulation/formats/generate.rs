@@ -39,13 +39,15 @@ impl ValueGenerator {
 
     fn elements(&mut self, left: usize) -> Elements<'_> {
         self.is_optional = false;
-        Elements { generator: self, left }
+        Elements { generator: self, left, first_number: None }
     }
 
     fn fields(&mut self, owner: &str, fields: &[&str]) -> Elements<'_> {
         self.names.insert(owner.into());
         self.names.extend(fields.iter().map(|field| format!("{owner}.{field}")));
-        self.elements(fields.len())
+        // Openraft only decodes a membership if its voters are among its nodes.
+        let first_number = (owner == "Membership").then_some(self.last_number);
+        Elements { first_number, ..self.elements(fields.len()) }
     }
 }
 
@@ -148,6 +150,8 @@ impl<'de> Deserializer<'de> for &mut ValueGenerator {
 struct Elements<'a> {
     generator: &'a mut ValueGenerator,
     left: usize,
+    /// If set, the numbers of each element start after this one, so that the elements repeat them.
+    first_number: Option<u16>,
 }
 
 impl<'de> de::SeqAccess<'de> for Elements<'_> {
@@ -156,6 +160,7 @@ impl<'de> de::SeqAccess<'de> for Elements<'_> {
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
+        self.generator.last_number = self.first_number.unwrap_or(self.generator.last_number);
         seed.deserialize(&mut *self.generator).map(Some)
     }
 }

@@ -39,7 +39,7 @@ use model::wire::session::{ManagerMessage, NodeMessage};
 use model::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use raft::message::{
-    AppendReply, RaftRequest, SnapshotOffer, SnapshotReply, StreamAppendReply, TransferLeaderReply, VoteReply,
+    RaftRequest, SnapshotOffer, SnapshotReply, StreamAppendReply, TransferLeaderReply, VoteReply,
 };
 use raft::{LogEntry, LogMetadata};
 use serde::Serialize;
@@ -83,7 +83,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
         AttachRequest AttachResponse LogRequest LogMessage MeshRequest MeshResponse
         ImageRequest ImageResponse ImageSendOrder ImageSendResult ImageTransferStart
         ManagerRequest ManagerResponse
-        RaftRequest SnapshotOffer AppendReply StreamAppendReply VoteReply TransferLeaderReply SnapshotReply
+        RaftRequest SnapshotOffer StreamAppendReply VoteReply TransferLeaderReply SnapshotReply
         TrialRecord TrialMessage LeaseRequest LeaseResponse
         VolumeOrder VolumeReport VolumeTransferStart VolumeRecord BaseRecord
         ProjectArchive BlobRequest BlobResponse

@@ -197,7 +197,7 @@ fn dialog_describes_the_effect_of_a_drain() {
         assert_eq!(drain::summary(&tasks, &drain::estimate(&data, &tasks)), expected);
     }
     let mut last = data(vec![web(1)]);
-    last.overview.nodes.truncate(0);
+    last.overview.nodes.clear();
     let tasks = tasks::running(&last);
     let text = drain::summary(&tasks, &drain::estimate(&last, &tasks));
     assert_eq!(text, "This is the last node that accepts tasks. Stops shop_web.1 until another node does.");

@@ -36,7 +36,7 @@ pub struct NodeKey {
 
 impl NodeKey {
     pub fn generate() -> Result<Self, KeyError> {
-        let pair = KeyPair::generate().map_err(KeyError::Generate)?;
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(KeyError::Generate)?;
         Ok(Self::keep(pair))
     }
 

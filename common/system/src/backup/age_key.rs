@@ -4,6 +4,8 @@
 //! decrypts only this key. The private key therefore never leaves the user's machine, and a node that restores one backup
 //! cannot read any other.
 
+#![expect(deprecated, reason = "the program `age` of Debian cannot read backups with the newer type of key")]
+
 use std::cell::Cell;
 use std::io::{self, Read, Write};
 use std::iter::once;

@@ -58,7 +58,7 @@ fn split(line: &str) -> Option<(&str, LineChecksum)> {
     let body = rest.get(..at)?;
     let check = rest.get(at..)?;
     let good = check.bytes().all(|byte| byte.is_ascii_hexdigit());
-    Some((body.strip_suffix(MEMBER)?, LineChecksum(check.into()))).filter(|_| good)
+    good.then_some((body.strip_suffix(MEMBER)?, LineChecksum(check.into())))
 }
 
 fn checksum(body: &str, before: &LineChecksum) -> LineChecksum {

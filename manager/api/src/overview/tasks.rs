@@ -35,7 +35,7 @@ pub fn moved_from(tables: &Tables, node: NodeId) -> Vec<TaskOverview> {
         let moved_to = tables.nodes.get(replacement.node?)?.hostname_or_id();
         // The node can have several old tasks of the same slot. Only the first one is returned.
         let is_first = slots.insert((task.service, task.slot));
-        Some(TaskOverview { moved_to, ..describe(tables, task)? }).filter(|_| is_first)
+        is_first.then_some(TaskOverview { moved_to, ..describe(tables, task)? })
     });
     moved.collect()
 }

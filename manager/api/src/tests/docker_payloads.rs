@@ -135,7 +135,7 @@ async fn sdk_manages_secrets_and_configs() {
     let docker = Docker::connect_with_unix(
         socket.to_str().expect("the path is UTF-8"),
         60,
-        bollard::API_DEFAULT_VERSION,
+        &bollard::ClientVersion { major_version: 1, minor_version: 56 },
     )
     .expect("create a client");
     let labels = |value: &str| Some([("a".to_string(), value.to_string())].into());

@@ -206,7 +206,7 @@ impl ClusterControl for FakeCluster {
         async {
             self.check_leader()?;
             let playing =
-                self.conflicts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+                self.conflicts.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
             if playing.is_ok() {
                 self.play_conflict();
             }

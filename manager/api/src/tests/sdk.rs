@@ -21,8 +21,12 @@ use super::fake::{FakeCluster, FakeHost, NOW, id_of};
 
 fn sdk(api: &TestApi) -> Docker {
     let socket = api.socket();
-    Docker::connect_with_unix(socket.to_str().expect("the path is UTF-8"), 60, bollard::API_DEFAULT_VERSION)
-        .expect("create a client")
+    Docker::connect_with_unix(
+        socket.to_str().expect("the path is UTF-8"),
+        60,
+        &bollard::ClientVersion { major_version: 1, minor_version: 56 },
+    )
+    .expect("create a client")
 }
 
 fn spec(image: &str) -> ServiceSpec {

@@ -25,13 +25,12 @@ pub(crate) fn single_copies(view: &ProblemView<'_>) -> Vec<Problem> {
         let since = *node.status.problems_since.get(&kind)?;
         let service = &image.spec.name;
         let holder = holder.hostname_or_id();
-        Some(Problem {
+        (view.now.since(since) >= COPY_PATIENCE).then_some(Problem {
             summary: format!("Only {holder} has an image of {service}: {}", node.problem(kind)?.text),
             effect: format!("Without {holder}, {service} cannot start with this image or return to it."),
             command: command("Inspect", "swarm node df".into()),
             ..problem(view.tables, node, "image-single-copy", since)
         })
-        .filter(|_| view.now.since(since) >= COPY_PATIENCE)
     });
     problems.collect()
 }

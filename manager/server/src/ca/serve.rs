@@ -178,6 +178,7 @@ async fn renew(
     NodeJoinResponse::TryAgain { reason }
 }
 
+#[expect(clippy::result_large_err, reason = "the error is the response to the node")]
 async fn issue(
     forward: &Forward,
     external: &ExternalCaIdentity,

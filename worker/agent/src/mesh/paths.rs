@@ -30,7 +30,7 @@ const STEP_WAIT: Duration = Duration::from_secs(3);
 pub(super) async fn follow(inner: Arc<MeshState>) {
     // Each node begins after its own ID, so that the probes of all nodes are spread evenly.
     let mut turn = inner.node;
-    for round in 1_u64.. {
+    for round in 1..=u64::MAX {
         // A single node needs no timer.
         let _ = inner.nodes.subscribe().wait_for(|known| !known.addresses.is_empty()).await;
         sleep(ROUND_PAUSE).await;

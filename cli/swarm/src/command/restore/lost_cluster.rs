@@ -104,7 +104,7 @@ pub async fn run_over_ssh(args: &Args) -> anyhow::Result<()> {
     let is_ip = advertise_addr.parse::<IpAddr>().is_ok() || advertise_addr.parse::<SocketAddr>().is_ok();
     for (machines, role) in [(managers, NodeRoleArg::Manager), (workers, NodeRoleArg::Worker)] {
         if !machines.is_empty() {
-            let advertise_addr = Some(advertise_addr.clone()).filter(|_| !is_ip);
+            let advertise_addr = (!is_ip).then(|| advertise_addr.clone());
             let added =
                 node::add::Args { machines: machines.into(), role, advertise_addr, yes: args.target.yes };
             node::add::run(added, &client).await?;

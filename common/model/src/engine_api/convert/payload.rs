@@ -78,7 +78,7 @@ pub(super) fn decode(kind: PayloadKind, data: &Sensitive) -> Result<SensitiveByt
     // The error only contains a position, because the text is the secret.
     let bytes = engine.decode(&*text).map_err(|error| {
         let offset = match error {
-            DecodeError::InvalidByte(offset, _) | DecodeError::InvalidLastSymbol(offset, _) => offset,
+            DecodeError::InvalidByte(offset, _) | DecodeError::InvalidLastSymbol { offset, .. } => offset,
             DecodeError::InvalidLength(_) | DecodeError::InvalidPadding => text.len(),
         };
         ConvertError::Data { kind, offset }

@@ -112,10 +112,9 @@ pub fn task_spec_to_api(spec: &TaskSpec) -> api::TaskSpec {
         container_spec: Some(container_to_api(&spec.container)),
         plugin_spec: None,
         network_attachment_spec: None,
-        resources: Some(requirements_to_api(&spec.resources))
-            .filter(|_| spec.resources != Default::default()),
+        resources: (spec.resources != Default::default()).then(|| requirements_to_api(&spec.resources)),
         restart_policy: spec.restart.as_ref().map(restart_to_api),
-        placement: Some(placement_to_api(&spec.placement)).filter(|_| spec.placement != Default::default()),
+        placement: (spec.placement != Default::default()).then(|| placement_to_api(&spec.placement)),
         networks: spec.networks.iter().map(attachment_to_api).collect(),
         log_driver: spec.log_driver.as_ref().map(driver_to_api),
         runtime: spec.runtime.to_string(),

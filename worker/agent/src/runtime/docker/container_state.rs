@@ -37,7 +37,7 @@ pub fn stage(found: &ContainerInspectResponse) -> Result<ContainerStage, RunErro
         Some(Status::RUNNING | Status::PAUSED | Status::RESTARTING | Status::STOPPING) => {
             Ok(ContainerStage::Running)
         }
-        Some(Status::EXITED | Status::DEAD | Status::REMOVING) => Ok(ContainerStage::Ended),
+        Some(Status::EXITED | Status::STOPPED | Status::DEAD | Status::REMOVING) => Ok(ContainerStage::Ended),
         Some(Status::EMPTY) | None => {
             Err(RunError::Temporary("the Docker Engine of this node sent no state for a container".into()))
         }

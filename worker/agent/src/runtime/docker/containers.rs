@@ -182,7 +182,7 @@ impl TaskContainers {
         let start = async {
             let call = async |client: bollard::Docker| client.start_container(&id, None).await;
             let started = self.engine.call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, call).await;
-            started.map_err(|error| start_error(error, failed_before))
+            started.map(drop).map_err(|error| start_error(error, failed_before))
         };
         match addresses {
             Some(addresses) => addresses.add_during(&self.engine, start, register).await,
@@ -206,7 +206,7 @@ impl TaskContainers {
                 client.stop_container(&id, Some(options)).await
             })
             .await;
-        unless_gone(stopped)
+        unless_gone(stopped.map(drop))
     }
 
     /// Sends a signal to the first process of the task's container. Does nothing if the container is not running.

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, Mount as EngineMount, MountPoint, MountType,
 };
+use bollard::query_parameters::InspectImageOptions;
 use bollard::query_parameters::RemoveVolumeOptions;
 use model::limits::ENGINE_CALL_TIME_MAX;
 use model::object::volume::is_anonymous;
@@ -84,7 +85,7 @@ pub async fn inherit(
     let image = containers
         .engine
         .call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, async |client: bollard::Docker| {
-            client.inspect_image(&image).await
+            client.inspect_image(&image, None::<InspectImageOptions>).await
         })
         .await?;
     let declared = image.config.and_then(|config| config.volumes).unwrap_or_default();

@@ -62,7 +62,7 @@ impl AddressSpace {
         };
         let (first, end) = self.spans[at];
         let after = self.spans[at + 1..].iter().chain(&self.spans[..at]);
-        let rest = after.map(|(first, last)| *first..=*last).chain([first..=last]);
+        let rest = after.map(|(first, last)| *first..=*last).chain(std::iter::once(first..=last));
         (last..=end).skip(1).chain(rest.flatten()).find_map(is_free)
     }
 

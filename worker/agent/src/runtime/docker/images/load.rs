@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, anyhow, bail};
+use bollard::query_parameters::InspectImageOptions;
 use bollard::query_parameters::{ImportImageOptions, RemoveImageOptions, TagImageOptionsBuilder};
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
@@ -212,7 +213,7 @@ async fn remove_unnamed(engine: &EngineClient, responses: &[String]) {
     {
         let removed =
             engine.call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, async |client: bollard::Docker| {
-                let image = client.inspect_image(id).await?;
+                let image = client.inspect_image(id, None::<InspectImageOptions>).await?;
                 if image.repo_tags.unwrap_or_default().is_empty() {
                     client.remove_image(id, None::<RemoveImageOptions>, None).await?;
                 }

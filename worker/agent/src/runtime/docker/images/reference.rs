@@ -1,6 +1,7 @@
 //! Image references, and the names under which the engine knows an image.
 
 use bollard::models::ImageInspect;
+use bollard::query_parameters::InspectImageOptions;
 use model::limits::ENGINE_CALL_TIME_MAX;
 use model::object::image::{ImageDigest, parse_digest, parse_hex};
 
@@ -50,7 +51,7 @@ pub struct FoundImage {
 /// Returns the description of an image, or `None` if the engine does not have the image.
 pub async fn find_image(engine: &EngineClient, name: &str) -> Result<Option<ImageInspect>, EngineCallError> {
     let found = engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, async |client: bollard::Docker| {
-        client.inspect_image(name).await
+        client.inspect_image(name, None::<InspectImageOptions>).await
     });
     match found.await {
         Ok(image) => Ok(Some(image)),

@@ -1,6 +1,7 @@
 //! Sends an image of this node to another node, when a manager orders it.
 
 use anyhow::Context;
+use bollard::query_parameters::ExportImageOptions;
 use model::error_chain::Report;
 use model::limits::{FRAME_BYTES_MAX, IMAGE_MESSAGE_WAIT, IMAGE_SEND_TIME_MAX};
 use model::object::image::format_digest;
@@ -61,7 +62,7 @@ impl ImageExchange {
         // Export the image by its ID. If it has several names, the archive would otherwise contain all its versions.
         let id = image.id.clone().unwrap_or_else(|| format_digest(&order.content.id()));
         let copy = ArchiveCopy {
-            input: ChunkReader::new(Box::pin(client.export_image(&id))),
+            input: ChunkReader::new(Box::pin(client.export_image(&id, None::<ExportImageOptions>))),
             output: &mut stream.send,
             content: &order.content,
             dropped: &LayerNames::of_known_layers(&layers_of(image), &order.layers),
