@@ -227,6 +227,9 @@ pub trait ClusterControl: VolumeNodes + 'static {
     /// Returns `true` if gossip reports that the node is alive and runs a manager. True for this node itself.
     fn reachable(&self, node: NodeId) -> bool;
 
+    /// Waits until this manager stops, for example after a demotion. Its store no longer changes then.
+    fn stopped(&self) -> BoxFuture<'_, ()>;
+
     /// Returns the time that is stored in objects, for example as their creation time. It can be ahead of the real time
     /// after the clock of a manager was corrected.
     fn now(&self) -> Timestamp;

@@ -15,8 +15,8 @@ use super::AppliedChange;
 /// after the change. The limit is higher than the number of changes in all concurrent proposals of a scheduling
 /// decision, even if they are full.
 const FEED_CHANGES_MAX: usize = 16_384;
-/// How long the feed keeps a change for `swarm events --since`. Old versions of objects take several KiB each, so a
-/// feed that only forgets when it is full would grow for weeks.
+/// The feed keeps a change for at least this time, for `swarm events --since`. The next write then drops it. Old versions
+/// of objects take several KiB each, so a feed that only forgets when it is full would grow for weeks.
 const FEED_KEPT_TIME: Duration = Duration::from_secs(3600);
 /// Number of changes that the feed keeps regardless of their age. Docker keeps 256 events.
 const FEED_OLD_CHANGES_MAX: usize = 512;
@@ -78,9 +78,11 @@ impl Feed {
         *self.reached.lock().expect("no holder panics")
     }
 
-    /// Returns the version after which the feed contains all changes.
-    pub fn start(&self) -> Version {
-        self.recent.lock().expect("no holder panics").start
+    /// Returns all changes that the feed contains, and the version from which to continue.
+    pub fn all_changes(&self) -> (Vec<AppliedChange>, Version) {
+        let recent = self.recent.lock().expect("no holder panics");
+        let last = recent.changes.back().map_or(recent.start, |last| last.version);
+        (recent.changes.iter().map(|entry| entry.change.clone()).collect(), last)
     }
 
     /// Waits until this manager has applied `version`.
@@ -162,9 +164,9 @@ mod tests {
                 let change = AppliedChange::Task { before: None, after: None };
                 feed.publish(Version(version), at, vec![change; PER_PROPOSAL]);
             }
-            let (changes, _) = feed.changes_after(feed.start()).unwrap();
+            let (changes, _) = feed.all_changes();
             assert_eq!(changes.len(), expected * PER_PROPOSAL, "{pause} seconds");
-            assert!(feed.changes_after(Version(feed.start().0 - 1)).is_err());
+            assert!(feed.changes_after(Version(2_000 - expected as u64 - 1)).is_err());
         }
     }
 

@@ -143,6 +143,10 @@ impl ClusterControl for LimitedControl {
         self.whole.reachable(node)
     }
 
+    fn stopped(&self) -> BoxFuture<'_, ()> {
+        self.whole.stopped()
+    }
+
     fn now(&self) -> Timestamp {
         self.whole.now()
     }

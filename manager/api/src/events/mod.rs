@@ -16,6 +16,7 @@ use model::engine_api::event::Event;
 use model::error_chain::Report;
 use model::object::{AccessRole, Version};
 use model::time::Timestamp;
+use store::AppliedChange;
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -64,9 +65,9 @@ struct EventFilter {
 
 /// Handles `GET /events`: streams the events of the cluster to a client. Events of the Docker Engine are included for
 /// admins, and for tasks that can list all containers. Without an active manager, the node streams the events of its
-/// engine only.
+/// engine only. `swarm events` gets an error instead, because its user expects the events of the cluster.
 pub(crate) async fn stream(context: &ApiContext, call: ApiCall) -> ApiResult {
-    if context.host.manager().is_none() {
+    if context.host.manager().is_none() && !call.is_from_swarm() {
         return forward_to_engine(context, call).await;
     }
     let includes_engine =
@@ -90,10 +91,9 @@ async fn respond(context: &ApiContext, call: ApiCall, includes_engine: bool) -> 
         limit: context.limit.clone(),
     };
     let control = context.control()?;
-    // Read the current version of the change feed before contacting the engine. Otherwise, changes would be missed
-    // while the engine responds.
+    // Read the change feed before contacting the engine. Otherwise, changes would be missed while the engine responds.
     let feed = control.store().feed();
-    let from = if wanted.since.is_some() { feed.start() } else { feed.applied_version() };
+    let past = if wanted.since.is_some() { feed.all_changes() } else { (Vec::new(), feed.applied_version()) };
     let engine = if !includes_engine {
         EngineEvents::Unavailable { has_end: wanted.until.is_some() }
     } else if call.connection.scope == SocketScope::Cluster {
@@ -106,7 +106,7 @@ async fn respond(context: &ApiContext, call: ApiCall, includes_engine: bool) -> 
     let merged = sender.clone();
     let hides_commands = call.role() < AccessRole::Admin;
     context.tasks.spawn_until_stopped(async move {
-        let ours = send_cluster_events(&*control, &wanted, from, &lines);
+        let ours = send_cluster_events(&*control, &wanted, past, &lines);
         let theirs = async {
             if hides_commands {
                 forward_without_commands(engine, merged).await
@@ -128,47 +128,24 @@ async fn respond(context: &ApiContext, call: ApiCall, includes_engine: bool) -> 
         };
         tokio::select! {
             () = sender.closed() => {}
+            () = control.stopped() => {}
             () = both => {}
         }
     });
     Ok(response)
 }
 
-/// Sends an event for each matching change after `version`. Ends at `wanted.until`, when the client disconnects, or
-/// when the feed has dropped changes that were not sent yet.
+/// Sends an event for each matching change, first for `changes`, and then for those after `version`. Ends at
+/// `wanted.until`, when the client disconnects, or when the feed has dropped changes that were not sent yet.
 async fn send_cluster_events(
     control: &dyn ClusterControl,
     wanted: &EventFilter,
-    mut version: Version,
+    (mut changes, mut version): (Vec<AppliedChange>, Version),
     lines: &mpsc::Sender<BodyChunk>,
 ) {
     let store = control.store();
-    let known = store.feed().applied_version();
     let mut newest = Timestamp::default();
     loop {
-        let over = async {
-            if version >= known {
-                wait_until_time(wanted.until).await;
-            } else {
-                // Changes from before the request still have to be sent. Until then, never complete, so that the stream
-                // does not end even if `until` has passed.
-                std::future::pending::<()>().await;
-            }
-        };
-        let (changes, next) = tokio::select! {
-            biased;
-            () = over => return,
-            changes = store.feed().wait_for_changes_after(version) => match changes {
-                Ok(changes) => changes,
-                // The feed has dropped its oldest changes since the request arrived. Nothing has been sent yet.
-                Err(_) if wanted.since.is_some() && version < known => {
-                    version = store.feed().start();
-                    continue;
-                }
-                Err(error) => return debug!(%error, "event stream ended because the client was too slow"),
-            },
-        };
-        version = next;
         let tables = store.snapshot();
         let view = wanted.limit.as_ref().map(|limit| limit.view(&tables));
         for changed in
@@ -184,6 +161,14 @@ async fn send_cluster_events(
                 }
             }
         }
+        (changes, version) = tokio::select! {
+            biased;
+            () = wait_until_time(wanted.until) => return,
+            next = store.feed().wait_for_changes_after(version) => match next {
+                Ok(next) => next,
+                Err(error) => return debug!(%error, "event stream ended because the client was too slow"),
+            },
+        };
     }
 }
 

@@ -98,9 +98,11 @@ fn start_response(
         tasks: context.tasks.clone(),
     };
     let tables = Arc::new(view.tables.clone());
+    let control = view.control.clone();
     context.tasks.spawn_until_stopped(async move {
         tokio::select! {
             () = pieces.closed() => {}
+            () = control.stopped() => {}
             () = log.run(&tables, &pieces) => {}
         }
     });

@@ -120,3 +120,17 @@ async fn events_are_streamed_without_gaps() {
     cluster.store.restore(later);
     read_until(&mut late, "").await;
 }
+
+#[tokio::test]
+async fn streams_end_when_their_manager_stops() {
+    for path in ["/events", "/services/web/logs?follow=1&stdout=1"] {
+        let (api, cluster) = served();
+        create_service(&api, &spec("web", "nginx:1")).await;
+        let mut stream = api.connect().await;
+        stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).await.unwrap();
+        read_until(&mut stream, "\r\n\r\n").await;
+        cluster.tasks.stop().await;
+        let last_chunk = "0\r\n\r\n";
+        assert_eq!(read_until(&mut stream, last_chunk).await, last_chunk, "{path}");
+    }
+}

@@ -66,7 +66,8 @@ pub struct FakeCluster {
     pub containers: Mutex<BTreeMap<NodeId, TaskContainerServer>>,
     /// What nodes find if they inspect any volume or folder. Other nodes and orders get no response.
     pub found_data: Mutex<BTreeMap<NodeId, FoundData>>,
-    tasks: BackgroundTasks,
+    /// Stopping them stops the manager.
+    pub tasks: BackgroundTasks,
 }
 
 /// Log request that the API sends to a node. The test responds in place of the node.
@@ -225,6 +226,10 @@ impl ClusterControl for FakeCluster {
 
     fn reachable(&self, node: NodeId) -> bool {
         !self.dead.lock().unwrap().contains(&node)
+    }
+
+    fn stopped(&self) -> BoxFuture<'_, ()> {
+        self.tasks.stopping().boxed()
     }
 
     fn now(&self) -> Timestamp {

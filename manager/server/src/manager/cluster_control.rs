@@ -133,6 +133,10 @@ impl ClusterControl for ManagerHandle {
         node == self.forward.me || self.gossip.member(node).is_some_and(runs)
     }
 
+    fn stopped(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.tasks.stopping())
+    }
+
     fn now(&self) -> Timestamp {
         self.forward.now()
     }
