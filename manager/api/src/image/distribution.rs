@@ -123,13 +123,18 @@ fn check_image(context: &ApiContext, image: &str) -> Result<(), ApiError> {
 
 async fn describe_image(context: &ApiContext, call: ApiCall, image: String) -> ApiResult {
     let local = unregistered_image(context, &image, ENGINE_DOCUMENT_TIME_MAX).await;
-    let Some(local) = later_build(context, &image).await.and_then(built_image).or(local) else {
+    let later = later_build(context, &image).await;
+    let later = later.and_then(|(task, is_built)| Some((built_image(task)?, is_built)));
+    // An image for which the engine lists no digest does not come from a registry. The containerd image store lists
+    // digests for all images.
+    let local = local.map(|local| {
+        let is_built = local.repo_digests.is_empty();
+        (local, is_built)
+    });
+    let Some((local, is_built)) = later.or(local) else {
         return forward_to_engine(context, call).await;
     };
-    // If the engine lists no digest, the image does not come from a registry, and the registry gets little time to
-    // respond. Otherwise, the image may come from a registry, which then gets more time to return the newest digest.
-    // The containerd image store lists digests for all images.
-    let wait = if local.repo_digests.is_empty() { IMAGE_REGISTRY_WAIT } else { IMAGE_NEWEST_DIGEST_WAIT };
+    let wait = if is_built { IMAGE_REGISTRY_WAIT } else { IMAGE_NEWEST_DIGEST_WAIT };
     match timeout(wait, forward_to_engine(context, call)).await {
         Ok(Ok(response)) if response.status().is_success() => Ok(response),
         _ => {
@@ -139,11 +144,11 @@ async fn describe_image(context: &ApiContext, call: ApiCall, image: String) -> A
     }
 }
 
-/// Returns the spec of a task that runs the newest build with this image name. Returns `None` if a user has tagged another
-/// image with the name after that build.
-async fn later_build(context: &ApiContext, image: &str) -> Option<TaskSpec> {
+/// Returns the spec of a task that runs the newest build with this image name, and `NewestBuild::is_built`. Returns `None`
+/// if a user has tagged another image with the name after that build.
+async fn later_build(context: &ApiContext, image: &str) -> Option<(TaskSpec, bool)> {
     let tables = context.control().ok()?.store().snapshot();
-    let NewestBuild { spec, named_at } = newest_build(&tables, image)?;
+    let NewestBuild { spec, named_at, is_built } = newest_build(&tables, image)?;
     if let Ok(local) = context.engine.get_json::<Value>(&format!("/images/{}/json", image_path(image))).await
     {
         // After `docker load`, the engine can report the year 1, which is no valid time. The loaded image then wins.
@@ -151,7 +156,7 @@ async fn later_build(context: &ApiContext, image: &str) -> Option<TaskSpec> {
         let is_same = local["Id"].as_str().is_some_and(|id| spec.task.container.image.ends_with(id));
         tagged_at.filter(|at| *at < named_at && !is_same)?;
     }
-    Some(spec.task.clone())
+    Some((spec.task.clone(), is_built))
 }
 
 fn built_image(task: TaskSpec) -> Option<EngineImage> {
@@ -169,7 +174,7 @@ pub(crate) async fn find_content(context: &ApiContext, task: &TaskSpec) -> Optio
     if task.runtime != RuntimeKind::Container || image.is_empty() || !context.engine.is_configured() {
         return None;
     }
-    if let Some(built) = later_build(context, image).await {
+    if let Some((built, _)) = later_build(context, image).await {
         return built.image_content;
     }
     context.image_lookups.get(image, content_in_engine(context, image)).await

@@ -2,7 +2,7 @@
 //!
 //! - `list`: `GET /swarm/x/images`, and the requests to all nodes. `remove`: removes an image from all nodes.
 //! - `push`: sends an image of this manager to other nodes. `built`: records an image that Swarm has built.
-//! - `distribution`: pins images that exist on this manager. `newest_build`: the image that a stack has built with a name.
+//! - `distribution`: pins images that exist on this manager. `newest_build`: the newest image with a name.
 //! - `upload`: receives the images that operators have built.
 //! - `name`: the parts of an image reference.
 

@@ -1,9 +1,13 @@
 //! A deployment has one result, and nothing continues after a failure (G18). The tasks of `web:2` fail.
 
+use std::time::Duration;
+
 use model::engine_api::stack::RevisionState::{self, Deploying, Failed, Succeeded, Unfinished};
-use model::object::service::ServiceMode;
+use model::object::image::{ImageContent, digest_of};
+use model::object::service::{ServiceMode, ServiceSpec};
 
 use super::*;
+use crate::image::newest_build::newest_build;
 use crate::service::rules::RequestedSpec;
 
 fn labelled(name: &str, image: &str, labels: Value) -> Value {
@@ -254,17 +258,38 @@ fn jobs_and_services_with_restart_follow_their_dependencies() {
 }
 
 #[test]
-fn name_of_a_built_image_means_the_build_that_runs() {
-    use crate::image::newest_build::newest_build;
+fn name_of_an_image_refers_to_the_build_that_runs() {
     let mut fixture = StackFixture::new();
-    for (digit, is_built) in [("1", true), ("2", true), ("3", false)] {
-        let image = format!("app:latest@sha256:{}", digit.repeat(64));
+    let first = fixture.now;
+    let later = |seconds| first.plus(Duration::from_secs(seconds));
+    #[rustfmt::skip]
+    let cases = [ // digit of the digest, built by the stack, digit of the ID, in the sandbox, expected time of the name
+        ('1', true,  '1', false, Some(later(0))),
+        ('2', true,  '2', false, Some(later(1))),
+        ('3', false, '4', false, None),           // from a registry
+        ('5', false, '5', false, Some(later(3))), // from `docker build`
+        ('6', false, '6', false, Some(later(4))),
+        ('5', false, '5', false, Some(later(3))), // as after a rollback
+        ('7', false, '7', true,  None),
+    ];
+    for (seconds, (digit, is_built, id, is_sandboxed, expected)) in (0..).zip(cases) {
+        let image_with = |digit: char| format!("app:latest@sha256:{}", digit.to_string().repeat(64));
+        let image = image_with(digit);
         let mut request = request("YQ==", &[service("shop_web", &image)]);
         request["Release"] = json!({"BuiltImages": if is_built { vec![&image] } else { vec![] }});
+        fixture.now = later(seconds);
         fixture.deploy(request).unwrap();
+        fixture.edit_service("shop_web", |service| {
+            let mut spec = ServiceSpec::clone(service.spec());
+            let config = digest_of(&image_with(id)).unwrap();
+            spec.task.image_content = Some(ImageContent { config, manifest: None, unpacked_bytes: 1 });
+            service.replace_spec(spec.into(), later(seconds));
+            service.first_sandboxed_spec = is_sandboxed.then_some(1);
+        });
         let tables = fixture.store.snapshot();
-        let found = newest_build(&tables, "app").map(|build| &build.spec.task.container.image);
-        assert_eq!(found, is_built.then_some(&image));
+        let found =
+            newest_build(&tables, "app").map(|build| (&build.spec.task.container.image, build.named_at));
+        assert_eq!(found, expected.map(|at| (&image, at)), "deployment {seconds}");
     }
 }
 
