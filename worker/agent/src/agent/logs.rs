@@ -16,6 +16,7 @@ use model::time::Timestamp;
 use model::wire::logs::{LogLine, LogMessage, LogRequest};
 use system::frame::{MessageError, read_message, write_message};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::Instant;
 use tracing::debug;
 use transport::TransportStream;
 
@@ -26,6 +27,10 @@ use crate::runtime::{LogOptions, RunError};
 const LOG_REQUEST_BYTES_MAX: usize = 1 << 20;
 /// How long a node waits for the request on a new log stream.
 const LOG_REQUEST_WAIT: Duration = Duration::from_secs(5);
+/// How long a followed log waits for an unknown task. A manager can request the log before the leader's assignment
+/// arrives.
+const ASSIGNMENT_WAIT: Duration = Duration::from_secs(10);
+const ASSIGNMENT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of lines of a task that are buffered for `tail` with `until`. The runtime applies a larger `tail`.
 const TAIL_LINES_MAX: u64 = 2_000;
 
@@ -157,6 +162,9 @@ async fn first_event(agent: &AgentHandle, task: TaskId, request: &LogRequest) ->
     if let Some(lines) = agent.shared.saved_logs.of_task(task, request).await {
         return next_event(stream::iter(lines).map(Ok).boxed()).await;
     }
+    if request.follow {
+        wait_for_assignment(agent, task).await;
+    }
     let (Some(mut status), Some(runtime)) = (agent.watch(task), agent.runtime_of(task)) else {
         return NextLogEvent::Ended(Some(format!("task {task} is not on this node")));
     };
@@ -185,6 +193,13 @@ async fn first_event(agent: &AgentHandle, task: TaskId, request: &LogRequest) ->
     match runtime.logs(task, options).await {
         Ok(lines) => next_event(with_tail(lines, own_tail).await).await,
         Err(error) => NextLogEvent::Ended(Some(error.to_string())),
+    }
+}
+
+async fn wait_for_assignment(agent: &AgentHandle, task: TaskId) {
+    let deadline = Instant::now() + ASSIGNMENT_WAIT;
+    while agent.watch(task).is_none() && Instant::now() < deadline {
+        tokio::time::sleep(ASSIGNMENT_CHECK_INTERVAL).await;
     }
 }
 

@@ -119,6 +119,17 @@ async fn who_follows_gets_lines_as_they_come_until_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn followed_log_waits_for_the_assignment_of_its_task() {
+    let mut world = AgentFixture::new(&["FAKE_RUN_MS=500", "FAKE_LOG_MS=1000"]);
+    let mut stream = ask(&world, LogRequest { follow: true, ..request(&[1, 9]) });
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    world.assign(1, Running);
+    let got = read_all(&mut stream).await;
+    assert_eq!(got[0], "1 started");
+    assert_eq!(got.last(), Some(&format!("9 ends: task {} is not on this node", TaskId(9))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_and_disconnected_readers_release_their_permits() {
     let mut world = AgentFixture::new(&["FAKE_LOG_MS=1"]);
     world.assign(1, Running);
