@@ -214,7 +214,8 @@ def quick():
     )
     row("UDP 65,000 bytes", lambda: len(ask_udp(bytes(65000))))
     row("UDP 0 bytes", lambda: len(ask_udp(b"")))
-    row("UDP source port kept", lambda: ask_udp(b"port", task, udp(5060)) == "5060")
+    port = 5060 + ["bridge", "near", "far"].index(SERVER)  # two of these run in the same container at the same time
+    row("UDP source port kept", lambda: ask_udp(b"port", task, udp(port)) == str(port))
     row("UDP reply from another port", ask_udp, b"other", task)
     row("UDP closed port", lambda: ((s := udp()).connect((SERVER, 9)), s.send(b"x"), read(s)))
     row("multicast", ask_udp, b"ok", "239.1.2.3")
