@@ -175,8 +175,10 @@ upgrade_under_load() {
   start_load
   swarm upgrade &
   local upgrading=$!
-  wait_for_file 3 /usr/local/lib/swarm/bin/supervisor
+  # The upgrade of one node only takes seconds, so the supervisor must pause until the command has arrived.
+  on 3 "timeout 600 sh -c 'until pkill -STOP --exact supervisor; do sleep 0.05; done'"
   refuses 'upgrade of this node is in progress' swarm uninstall "${servers[2]}"
+  on 3 pkill -CONT --exact supervisor
   wait $upgrading
   check_load
   all_have "$new"
