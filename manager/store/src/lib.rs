@@ -82,7 +82,7 @@ impl ClusterStore {
             if condition(&tables) {
                 return;
             }
-            // The feed can already be ahead of the checked state, and no further write may follow.
+            // Wait for the version after the checked one. If it was applied during the check, this returns at once.
             self.feed().wait_for(Version(tables.version.0 + 1)).await;
         }
     }
