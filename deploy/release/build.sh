@@ -21,7 +21,9 @@ program() { echo "$CARGO_TARGET_DIR/${TARGETS[$1]}/dist/swarm"; }
 compile() (
   # The programs must not depend on the folders or the time of the build.
   export RUSTFLAGS='' CFLAGS='' SOURCE_DATE_EPOCH=0
-  for mapping in "${CARGO_HOME:-$HOME/.cargo}=cargo" "$CARGO_TARGET_DIR=target"; do
+  # With the component rust-src, the compiler would otherwise record the local paths of the standard library.
+  standard_library=$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc -vV | sed -n 's/^commit-hash: //p')
+  for mapping in "${CARGO_HOME:-$HOME/.cargo}=cargo" "$CARGO_TARGET_DIR=target" "$standard_library"; do
     RUSTFLAGS+=" --remap-path-prefix=$mapping"
     CFLAGS+=" -ffile-prefix-map=$mapping"
   done

@@ -21,6 +21,8 @@ for architecture in amd64 arm64; do
   rpm --root "$root" --install --nodeps --noscripts --ignorearch swarm-*-$architecture.rpm
   tar -xzOf swarm-*-linux-$architecture.tar.gz swarm | cmp - "$root/usr/bin/swarm"
   "$scripts/check-program.sh" "$root/usr/bin/swarm"
+  # The program must not contain the paths of the builder's toolchain.
+  [ "$(grep --count --text lib/rustlib/src "$root/usr/bin/swarm")" = 0 ]
   newest=$({ echo GLIBC_2.28; readelf --version-info "$root/usr/bin/swarm" | grep -o 'GLIBC_[0-9.]*'; } | sort -V | tail -n 1)
   [ "$newest" = GLIBC_2.28 ]
 done
