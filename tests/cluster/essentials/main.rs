@@ -25,8 +25,8 @@ struct Requirement {
 }
 
 const REDIRECTION: Requirement = Requirement {
-    description: "root, nftables, iproute2 and cgroup v2",
-    probe: "nft list tables && ip link && grep ' cgroup2 rw' /proc/mounts",
+    description: "root, nftables, iproute2, busybox and cgroup v2",
+    probe: "nft list tables && ip link && busybox true && grep ' cgroup2 rw' /proc/mounts",
 };
 const ENGINES: Requirement = Requirement {
     description: "root, Docker and a static busybox",
