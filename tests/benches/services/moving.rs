@@ -79,6 +79,10 @@ async fn killed(
         times.push(scene.services.until_tasks("web", |tasks| tasks.iter().any(next)).await?.since(start));
         scene.services.clear("web").await?;
     }
+    // The daemon ends with this function. Later measurements would wait in vain for a container that it has not removed.
+    if let Some(engine) = engine {
+        engine.until_empty().await?;
+    }
     let limit = match median(&alone) {
         Some(alone) => {
             MeasurementLimit::multiple_of(1.0, "(kill and start by the engine + 50 ms)", alone + ABOVE_MAX)
