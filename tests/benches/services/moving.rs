@@ -11,7 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
-use super::engine::{BareEngine, PARALLEL};
+use super::engine::PARALLEL;
 use super::scene::{BenchmarkCluster, duration_row, median, runtime_name};
 use crate::machine::{milliseconds, now};
 use crate::options::BenchmarkOptions;
@@ -34,33 +34,29 @@ enum WorkerFault {
 }
 
 pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTable> {
-    let engine = BareEngine::connect().await?;
     let mut rows = Vec::new();
-    rows.push(killed(TestRuntime::Process, None, options).await?);
-    rows.push(killed(TestRuntime::Docker, Some(&engine), options).await?);
+    for runtime in [TestRuntime::Process, TestRuntime::Docker] {
+        rows.push(killed(runtime, options).await?);
+    }
     for runtime in [TestRuntime::Fake, TestRuntime::Process] {
         rows.extend(lost(runtime, options).await?);
     }
-    rows.push(drained(TestRuntime::Fake, None, options).await?);
-    rows.push(drained(TestRuntime::Process, None, options).await?);
-    rows.push(drained(TestRuntime::Docker, Some(&engine), options).await?);
+    for runtime in [TestRuntime::Fake, TestRuntime::Process, TestRuntime::Docker] {
+        rows.push(drained(runtime, options).await?);
+    }
     Ok(MeasurementTable(rows))
 }
 
 /// Kills the process or container of a task without informing the node, and measures the time until a replacement is
 /// running.
-async fn killed(
-    runtime: TestRuntime,
-    engine: Option<&BareEngine>,
-    options: &BenchmarkOptions,
-) -> anyhow::Result<MeasurementRow> {
+async fn killed(runtime: TestRuntime, options: &BenchmarkOptions) -> anyhow::Result<MeasurementRow> {
     let mut scene = BenchmarkCluster::new(runtime, 1, 0).await?;
     let (mut times, mut alone) = (Vec::new(), Vec::new());
     for _ in 0..options.times(TIMES) {
         // Create a new service each time, because the restart delay grows for a service whose tasks fail repeatedly.
         scene.services.create(&runtime.service("web", 1)).await?;
         scene.services.until_running("web", 1).await?;
-        if let Some(engine) = engine {
+        if let Some(engine) = &scene.engine {
             let (mut ids, _) = engine.run(1, 1).await?;
             let start = now();
             engine.kill(&ids[0]).await?;
@@ -71,17 +67,13 @@ async fn killed(
         let victim =
             scene.services.tasks("web").await?.into_iter().find(TestTask::runs).context("no running task")?;
         let start = now();
-        match engine {
+        match &scene.engine {
             Some(engine) => engine.kill(&victim.container).await?,
             None => kill(Pid::from_raw(i32::try_from(victim.pid)?), Signal::SIGKILL)?,
         }
         let next = |task: &TestTask| task.runs() && task.id != victim.id;
         times.push(scene.services.until_tasks("web", |tasks| tasks.iter().any(next)).await?.since(start));
-        scene.services.clear("web").await?;
-    }
-    // The daemon ends with this function. Later measurements would wait in vain for a container that it has not removed.
-    if let Some(engine) = engine {
-        engine.until_empty().await?;
+        scene.clear("web").await?;
     }
     let limit = match median(&alone) {
         Some(alone) => {
@@ -120,7 +112,7 @@ async fn lost(runtime: TestRuntime, options: &BenchmarkOptions) -> anyhow::Resul
         )?);
         rows.push(duration_row(format!("{what} → its tasks running on other nodes"), &in_all, vec![])?);
     }
-    scene.services.clear("web").await?;
+    scene.clear("web").await?;
     Ok(rows)
 }
 
@@ -170,16 +162,12 @@ fn fullest(tasks: &[TestTask]) -> anyhow::Result<String> {
 }
 
 /// Measures how long it takes to drain one of two nodes with twelve tasks each.
-async fn drained(
-    runtime: TestRuntime,
-    engine: Option<&BareEngine>,
-    options: &BenchmarkOptions,
-) -> anyhow::Result<MeasurementRow> {
-    let each = if options.is_short() && engine.is_some() { TASKS_PER_NODE / 6 } else { TASKS_PER_NODE };
+async fn drained(runtime: TestRuntime, options: &BenchmarkOptions) -> anyhow::Result<MeasurementRow> {
     let mut scene = BenchmarkCluster::new(runtime, 1, WORKERS).await?;
+    let each = if options.is_short() && scene.engine.is_some() { TASKS_PER_NODE / 6 } else { TASKS_PER_NODE };
     let (mut times, mut replacements) = (Vec::new(), Vec::new());
     for _ in 0..options.times(TIMES / 2) {
-        if let Some(engine) = engine {
+        if let Some(engine) = &scene.engine {
             let (ids, _) = engine.run(each, PARALLEL).await?;
             let (ids, took) = engine.replace(ids, PARALLEL).await?;
             replacements.push(took);
@@ -198,10 +186,7 @@ async fn drained(
             .await?;
         times.push(ran.since(start));
         scene.availability(&id, "active").await?;
-        scene.services.clear("web").await?;
-    }
-    if let Some(engine) = engine {
-        engine.until_empty().await?;
+        scene.clear("web").await?;
     }
     let mut limits = vec![MeasurementLimit::at_most(Statistic::Median, DRAIN_MAX)];
     limits.extend(median(&replacements).map(|engine| MeasurementLimit::multiple_of(1.1, "engine", engine)));

@@ -9,7 +9,7 @@ use harness::commands::run_swarm;
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Statistic};
 use harness::services::{TestRuntime, TestTask};
 
-use super::engine::{BareEngine, PARALLEL};
+use super::engine::PARALLEL;
 use super::scene::{BenchmarkCluster, duration_row, median, runtime_name};
 use crate::machine::{milliseconds, now};
 use crate::options::BenchmarkOptions;
@@ -39,10 +39,6 @@ const CHECKED: [&str; 10] = [
 pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTable> {
     let mut rows = Vec::new();
     for runtime in [TestRuntime::Fake, TestRuntime::Process, TestRuntime::Docker] {
-        let engine = match runtime {
-            TestRuntime::Fake | TestRuntime::Process => None,
-            TestRuntime::Docker => Some(BareEngine::connect().await?),
-        };
         let (counts, many): (&[usize], usize) =
             if options.is_short() { (&[1, 2], 3) } else { (&[1, 10, HUNDRED], 150) };
         let mut scene = BenchmarkCluster::new(runtime, 1, 0).await?;
@@ -53,15 +49,15 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
             eprintln!("replicas, {}: round {round} of {rounds}", runtime_name(runtime));
             for (count, pair) in counts.iter().zip(&mut created) {
                 for _ in 0..if *count == 1 && !options.is_short() { ONES } else { 1 } {
-                    pair.engine.extend(measure_engine(engine.as_ref(), *count).await?.map(|(up, _)| up));
-                    pair.ours.push(create(&mut scene, engine.as_ref(), *count).await?);
+                    pair.engine.extend(measure_engine(&scene, *count).await?.map(|(up, _)| up));
+                    pair.ours.push(create(&mut scene, *count).await?);
                 }
             }
-            if let Some((engine_up, engine_down)) = measure_engine(engine.as_ref(), many).await? {
+            if let Some((engine_up, engine_down)) = measure_engine(&scene, many).await? {
                 up.engine.push(engine_up);
                 down.engine.push(engine_down);
             }
-            let (ours_up, ours_down) = up_and_down(&mut scene, engine.as_ref(), many).await?;
+            let (ours_up, ours_down) = up_and_down(&mut scene, many).await?;
             up.ours.push(ours_up);
             down.ours.push(ours_down);
         }
@@ -129,29 +125,22 @@ fn limits(runtime: TestRuntime, count: usize, engine: Option<f64>) -> Vec<Measur
 
 /// Returns the time that the Docker Engine needs to start this number of containers, and to remove them.
 async fn measure_engine(
-    engine: Option<&BareEngine>,
+    scene: &BenchmarkCluster,
     count: usize,
 ) -> anyhow::Result<Option<(Duration, Duration)>> {
-    let Some(engine) = engine else { return Ok(None) };
+    let Some(engine) = &scene.engine else { return Ok(None) };
     let (ids, up) = engine.run(count, PARALLEL).await?;
     let down = engine.remove(&ids).await?;
     Ok(Some((up, down)))
 }
 
-async fn create(
-    scene: &mut BenchmarkCluster,
-    engine: Option<&BareEngine>,
-    count: usize,
-) -> anyhow::Result<Duration> {
+async fn create(scene: &mut BenchmarkCluster, count: usize) -> anyhow::Result<Duration> {
     let spec = scene.runtime.service("web", count as u64);
     let start = now();
     scene.services.create(&spec).await?;
     let took = scene.services.until_running("web", count).await?.since(start);
     eprintln!("{}: create {count}: {:.0} ms", scene.name(), milliseconds(took));
-    scene.services.clear("web").await?;
-    if let Some(engine) = engine {
-        engine.until_empty().await?;
-    }
+    scene.clear("web").await?;
     Ok(took)
 }
 
@@ -161,17 +150,13 @@ async fn measure_command(scene: &mut BenchmarkCluster) -> anyhow::Result<Duratio
     let output = run_swarm(&scene.cluster.nodes[0], &CHECKED, "").await?;
     let took = now().since(start);
     anyhow::ensure!(output.code == Some(0), "{CHECKED:?}: {}", output.stderr);
-    scene.services.clear("web").await?;
+    scene.clear("web").await?;
     Ok(took)
 }
 
 /// Returns the time to scale a service from zero to `count` running tasks, and the time to scale it back until no
 /// container remains.
-async fn up_and_down(
-    scene: &mut BenchmarkCluster,
-    engine: Option<&BareEngine>,
-    count: usize,
-) -> anyhow::Result<(Duration, Duration)> {
+async fn up_and_down(scene: &mut BenchmarkCluster, count: usize) -> anyhow::Result<(Duration, Duration)> {
     let spec = scene.runtime.service("web", 0);
     scene.services.create(&spec).await?;
     let start = scene.services.scale("web", count).await?;
@@ -180,9 +165,9 @@ async fn up_and_down(
     let mut ended = scene.services.until_running("web", 0).await?;
     ended =
         ended.max(scene.services.until_tasks("web", |tasks| !tasks.iter().any(TestTask::is_alive)).await?);
-    if let Some(engine) = engine {
+    if let Some(engine) = &scene.engine {
         ended = ended.max(engine.until_empty().await?);
     }
-    scene.services.clear("web").await?;
+    scene.clear("web").await?;
     Ok((up, ended.since(start)))
 }

@@ -9,7 +9,7 @@ use harness::figures::{MeasurementLimit, MeasurementTable};
 use harness::services::TestRuntime;
 use serde_json::{Value, json};
 
-use super::engine::{BareEngine, PARALLEL};
+use super::engine::PARALLEL;
 use super::scene::{BenchmarkCluster, duration_row, median, runtime_name};
 use crate::machine::milliseconds;
 use crate::options::BenchmarkOptions;
@@ -24,10 +24,6 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
     let count = if options.is_short() { TASKS_SHORT } else { TASKS };
     let mut rows = Vec::new();
     for runtime in [TestRuntime::Fake, TestRuntime::Process, TestRuntime::Docker] {
-        let engine = match runtime {
-            TestRuntime::Fake | TestRuntime::Process => None,
-            TestRuntime::Docker => Some(BareEngine::connect().await?),
-        };
         let mut scene = BenchmarkCluster::new(runtime, 1, 0).await?;
         scene.services.create(&scene.runtime.service("web", count as u64).env(&["VERSION=0"])).await?;
         scene.services.until_running("web", count).await?;
@@ -35,7 +31,7 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
         for parallel in [1, 10] {
             let (mut ours, mut bare) = (Vec::new(), Vec::new());
             for _ in 0..options.times(3) {
-                if let Some(engine) = &engine {
+                if let Some(engine) = &scene.engine {
                     let (ids, _) = engine.run(count, PARALLEL).await?;
                     let (ids, took) = engine.replace(ids, parallel).await?;
                     bare.push(took);
@@ -52,10 +48,7 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
                 rows.push(duration_row(format!("{what}: bare engine"), &bare, vec![])?);
             }
         }
-        scene.services.clear("web").await?;
-        if let Some(engine) = &engine {
-            engine.until_empty().await?;
-        }
+        scene.clear("web").await?;
     }
     Ok(MeasurementTable(rows))
 }

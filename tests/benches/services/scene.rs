@@ -9,6 +9,7 @@ use harness::services::{TestRuntime, TestSpec};
 use serde_json::json;
 
 use super::api::ServiceClient;
+use super::engine::BareEngine;
 use crate::api::ApiConnection;
 use crate::machine::milliseconds;
 
@@ -19,11 +20,17 @@ pub struct BenchmarkCluster {
     pub cluster: TestCluster,
     pub runtime: TestRuntime,
     pub services: ServiceClient,
+    /// The engine of this machine, if the tasks are containers.
+    pub engine: Option<BareEngine>,
 }
 
 impl BenchmarkCluster {
     /// Starts a cluster whose daemons can simulate network failures. Tasks only run on workers, if there are any.
     pub async fn new(runtime: TestRuntime, managers: usize, workers: usize) -> anyhow::Result<Self> {
+        let engine = match runtime {
+            TestRuntime::Fake | TestRuntime::Process => None,
+            TestRuntime::Docker => Some(BareEngine::connect().await?),
+        };
         let nodes = options(managers, workers).into_iter().map(|node| {
             let node = node.with_argument("--lab");
             match runtime {
@@ -35,7 +42,7 @@ impl BenchmarkCluster {
         let cluster = TestCluster::with_options(managers, nodes.collect()).await?;
         let leader = cluster.leader(DEADLINE).await?;
         let api = ApiConnection::new(cluster.nodes[leader].socket());
-        Ok(Self { cluster, runtime, services: ServiceClient { name: runtime_name(runtime), api } })
+        Ok(Self { cluster, runtime, services: ServiceClient { name: runtime_name(runtime), api }, engine })
     }
 
     pub fn name(&self) -> &'static str {
@@ -46,6 +53,16 @@ impl BenchmarkCluster {
     pub fn on_workers(&self, name: &str, replicas: u64) -> TestSpec {
         let constraints = json!(["node.role == worker"]);
         self.runtime.service(name, replicas).with("TaskTemplate.Placement.Constraints", constraints)
+    }
+
+    /// Removes the only service, and waits until its containers are gone. Dropping the cluster kills its daemons, so a
+    /// container that they have not removed yet would stay.
+    pub async fn clear(&mut self, name: &str) -> anyhow::Result<()> {
+        self.services.clear(name).await?;
+        if let Some(engine) = &self.engine {
+            engine.until_empty().await?;
+        }
+        Ok(())
     }
 
     pub async fn availability(&self, node: &str, availability: &str) -> anyhow::Result<()> {
