@@ -67,14 +67,14 @@ def start_traefik(program, provider, socket):
 
 
 def request(provider):
-    """Returns the error of a request and its duration in seconds."""
-    started, error = time.monotonic(), None
+    """Returns the error of a request, its duration in seconds, and the time of its start for a comparison with logs."""
+    started, clock, error = time.monotonic(), time.strftime("%H:%M:%S", time.gmtime()), None
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{PORTS[provider]}/", timeout=10) as response:
             response.read()
     except Exception as failure:
         error = str(failure)
-    return error, time.monotonic() - started
+    return error, time.monotonic() - started, clock
 
 
 def send_requests(provider, results, stop):
@@ -100,7 +100,7 @@ def update(number):
 
 
 def measure(program, sockets):
-    """Returns the number of all, failed and slow requests, and the errors, for each provider."""
+    """Returns the number of all, failed and slow requests, and when they occurred, for each provider."""
     docker("network", "create", "--driver=overlay", "front")
     # The provider `swarm` reads the labels of the service, and the provider `docker` those of its containers.
     labels = [f"--{kind}={label}" for kind in ["label", "container-label"] for label in LABELS]
@@ -126,20 +126,21 @@ def measure(program, sockets):
     docker("service", "rm", "web", *[f"traefik-{provider}" for provider in sockets])
 
     def summary(requests):
-        errors = [error for error, _ in requests if error]
-        slow = sum(duration > SLOW_SECONDS for _, duration in requests)
-        return {"requests": len(requests), "failed": len(errors), "slow": slow, "errors": sorted(set(errors))}
+        errors = [f"{clock} {error}" for error, _, clock in requests if error]
+        slow = [f"{clock} slow" for _, duration, clock in requests if duration > SLOW_SECONDS]
+        problems = sorted({*errors, *slow})
+        return {"requests": len(requests), "failed": len(errors), "slow": len(slow), "problems": problems}
 
     return {provider: summary(requests) for provider, requests in results.items()}
 
 
 def compare(docker_result, swarm_result):
     """Prints both results, and returns `True` if Swarm is at least as good as Docker."""
-    print(f"{'provider':10}{'cluster':10}{'requests':>10}{'failed':>10}{'slow':>10}  errors")
+    print(f"{'provider':10}{'cluster':10}{'requests':>10}{'failed':>10}{'slow':>10}  problems (UTC)")
     for provider in PORTS:
         for cluster, result in [("Docker", docker_result), ("Swarm", swarm_result)]:
-            requests, failed, slow, errors = result[provider].values()
-            print(f"{provider:10}{cluster:10}{requests:10}{failed:10}{slow:10}  {', '.join(errors)}")
+            requests, failed, slow, problems = result[provider].values()
+            print(f"{provider:10}{cluster:10}{requests:10}{failed:10}{slow:10}  {', '.join(problems)}")
     counts = [(provider, what) for provider in PORTS for what in ["failed", "slow"]]
     return all(swarm_result[provider][what] <= docker_result[provider][what] for provider, what in counts)
 
