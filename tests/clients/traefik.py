@@ -127,7 +127,7 @@ def measure(program, sockets):
 
     def summary(requests):
         errors = [f"{clock} {error}" for error, _, clock in requests if error]
-        slow = [f"{clock} slow" for _, duration, clock in requests if duration > SLOW_SECONDS]
+        slow = [f"{clock} {duration:.2f} s" for _, duration, clock in requests if duration > SLOW_SECONDS]
         problems = sorted({*errors, *slow})
         return {"requests": len(requests), "failed": len(errors), "slow": len(slow), "problems": problems}
 
