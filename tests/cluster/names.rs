@@ -111,7 +111,7 @@ async fn container_waits_for_the_rules_of_its_node_and_then_resolves_names() {
     let script = format!(
         r#"#!/bin/sh
         rules=$(cat)
-        case $rules in *"redirect to"*) mkdir "$0.failed" 2>/dev/null && exit 1 ;; esac
+        case $rules in *"delete table"*"redirect to"*) mkdir "$0.failed" 2>/dev/null && exit 1 ;; esac
         echo "$rules" | PATH='{path}' nft "$@""#
     );
     let nft = programs.path().join("nft");

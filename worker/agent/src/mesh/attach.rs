@@ -144,7 +144,7 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
             None => None,
         };
         let table_name = container_table(inner.node);
-        let done = apply(&table_name, wanted, &mut applied.containers, renew, rules::replace_container_rules);
+        let done = apply(&table_name, wanted, &mut applied.containers, renew, rules::define_container_table);
         let problem = done.await.err().map(|error| format!("{error:#}"));
         // Earlier rules do not isolate the tasks of a new network.
         let lacks_rules = problem.is_some();
@@ -152,7 +152,7 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         let wanted = isolated.process_rules(&places);
         let wanted = if is_known { wanted } else { wanted.and(applied.processes.clone()) };
         let table_name = process_table(inner.node);
-        let done = apply(&table_name, wanted, &mut applied.processes, renew, rules::replace_process_rules);
+        let done = apply(&table_name, wanted, &mut applied.processes, renew, rules::define_process_table);
         problems.extend(done.await.err().map(|error| format!("{error:#}")));
         // Change the settings of the bridge in each pass, because the engine may have created the bridge again.
         if let Some(containers) = &applied.containers {
@@ -212,15 +212,15 @@ async fn apply<T: PartialEq>(
     wanted: Option<T>,
     applied: &mut Option<T>,
     renew: bool,
-    replace: impl Fn(&str, &T) -> String,
+    define: impl Fn(&str, &T) -> String,
 ) -> anyhow::Result<()> {
-    let script = match &wanted {
+    let done = match &wanted {
         None if applied.is_none() => return Ok(()),
-        None => nft::delete_table("inet", table),
+        None => nft::apply(&nft::delete_table("inet", table)).await,
         Some(_) if wanted == *applied && !renew => return Ok(()),
-        Some(rules) => replace(table, rules),
+        Some(rules) => nft::replace_tables(&define(table, rules)).await,
     };
-    nft::apply(&script).await.context(NOT_CONNECTED)?;
+    done.context(NOT_CONNECTED)?;
     *applied = wanted;
     Ok(())
 }

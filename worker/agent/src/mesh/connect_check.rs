@@ -61,7 +61,7 @@ impl ConnectCheck {
     }
 }
 
-/// The kernel drops all held packets whenever any program replaces rules. Their senders repeat them.
+/// The kernel drops all held packets whenever any program deletes a chain with a hook. Their senders repeat them.
 async fn check_packets(inner: Arc<MeshState>, queue: PacketQueue) {
     let permits = PermitPool::new(CHECKS_MAX, CONTAINER_CHECKS_MAX);
     // The last packet of each attempt that is being checked.

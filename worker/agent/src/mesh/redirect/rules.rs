@@ -2,7 +2,7 @@
 //! and block connections that a task must not open.
 //!
 //! Pure. Converts the desired rules to scripts for `nft`. The rules for containers and for processes are in two tables
-//! of this node, each of which is always replaced as a whole. Rules of other programs are not changed here. The
+//! of this node, whose rules are always replaced together. Rules of other programs are not changed here. The
 //! rules only affect connections from tasks of this node.
 //!
 //! The rules stay in place while the daemon is not running, because the tasks continue to run. Another program can then
@@ -16,7 +16,6 @@ use model::object::cidr::Cidr;
 use traffic::caller::ALIASES;
 use traffic::orders::ConnectVerdict;
 
-use crate::machine::nft;
 use crate::machine::packet_queue::HOLD_MARK;
 use crate::runtime::dns_config::NODE_DNS_PORT;
 
@@ -110,8 +109,8 @@ pub struct ControlGroup {
     pub level: usize,
 }
 
-/// Returns a script that replaces `table` with the rules for containers.
-pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
+/// Returns the definition of `table` with the rules for containers.
+pub fn define_container_table(table: &str, wanted: &ContainerRules) -> String {
     let ContainerRules {
         interface,
         node,
@@ -124,7 +123,7 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
         pings,
         late_responses,
     } = wanted;
-    let mut script = Script::replace(table, networks);
+    let mut script = Script::begin(table, networks);
     for (index, PingGroup { callers, targets }) in pings.iter().enumerate() {
         // The engine resolves the names of containers on this node to their bridge addresses.
         script.ping_set(index, targets.union(callers));
@@ -241,10 +240,10 @@ pub fn verdict_mark(verdict: ConnectVerdict) -> u32 {
     HOLD_MARK + 1 + verdict as u32
 }
 
-/// Returns a script that replaces `table` with the rules for process tasks.
-pub fn replace_process_rules(table: &str, wanted: &ProcessRules) -> String {
+/// Returns the definition of `table` with the rules for process tasks.
+pub fn define_process_table(table: &str, wanted: &ProcessRules) -> String {
     let ProcessRules { networks, processes, resolvers, pings } = wanted;
-    let mut script = Script::replace(table, networks);
+    let mut script = Script::begin(table, networks);
     let resolvers = list(resolvers);
     for (index, group) in pings.iter().enumerate() {
         script.ping_set(index, &group.targets);
@@ -296,17 +295,17 @@ pub fn replace_process_rules(table: &str, wanted: &ProcessRules) -> String {
     script.finish()
 }
 
-/// A script that replaces a table.
+/// A script that defines a table.
 struct Script(String);
 
 impl Script {
     /// Begins with the set `networks` and the chain `only_mesh`, which rejects packets to sockets of other programs.
-    fn replace(table: &str, networks: &BTreeSet<Cidr>) -> Self {
+    fn begin(table: &str, networks: &BTreeSet<Cidr>) -> Self {
         // A stopping task can still be on a removed network whose addresses another network has got. `nft` would reject
         // the whole script if the set contained both subnets.
         let is_covered = |subnet: &Cidr| networks.iter().any(|other| other != subnet && other.covers(subnet));
         let elements = elements(networks.iter().filter(|subnet| subnet.is_ipv4() && !is_covered(subnet)));
-        let mut script = Self(nft::delete_table("inet", table));
+        let mut script = Self(String::new());
         script.line(&format!("table inet {table} {{"));
         script.line(&format!(" set networks {{ type ipv4_addr; flags interval;{elements} }}"));
         script.line(" chain only_mesh {");

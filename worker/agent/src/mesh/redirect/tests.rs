@@ -3,13 +3,17 @@
 
 use std::future::pending;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
+use nix::sched::{CloneFlags, unshare};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::process::Command;
+use tokio::time::timeout;
 use traffic::{caller, marks};
 
-use super::rules::{ContainerRules, PingGroup, replace_container_rules};
+use super::rules::{ContainerRules, PingGroup, define_container_table};
+use crate::machine::packet_queue::{self, PacketQueue};
 use crate::machine::{alias_route, nft};
 use crate::runtime::dns_config::NODE_DNS_PORT;
 
@@ -26,7 +30,7 @@ struct SimulatedContainer(String);
 
 impl SimulatedContainer {
     async fn start() -> Result<Self, String> {
-        let container = Self(format!("swt{}", std::process::id()));
+        let container = Self(format!("swt{}", nix::unistd::gettid()));
         let name = &container.0;
         run(&format!(
             "nft list tables && ip netns add {name} && ip link add {name} type bridge &&
@@ -44,7 +48,7 @@ impl SimulatedContainer {
             PingGroup { callers: [Ipv4Addr::new(198, 18, 97, 3)].into(), targets: [HIDDEN].into() };
         let rules = ContainerRules {
             members: Default::default(),
-            late_responses: None,
+            late_responses: nft::late_responses().await,
             interface: self.0.clone(),
             node: NODE,
             subnet: "198.18.97.0/30".parse().ok(),
@@ -54,7 +58,7 @@ impl SimulatedContainer {
             mesh_users: [0].into(),
             pings: vec![PingGroup { callers: [CONTAINER].into(), targets: [SERVICE].into() }, of_others],
         };
-        nft::apply(&replace_container_rules(&self.0, &rules)).await.unwrap();
+        nft::replace_tables(&define_container_table(&self.0, &rules)).await.unwrap();
     }
 
     async fn can_ping(&self, address: Ipv4Addr) -> bool {
@@ -143,4 +147,27 @@ async fn container_reaches_only_sockets_of_the_mesh() {
     assert_eq!(container.connect(SERVICE, 80, None).await, "refused");
     let program = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await.unwrap();
     assert_eq!(container.connect(SERVICE, 80, Some(&program)).await, "refused");
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn held_packet_survives_a_change_of_the_rules() {
+    // Other tests delete tables, which drops the held packets of their namespace.
+    unshare(CloneFlags::CLONE_NEWNET).expect("root can create a network namespace");
+    let container = SimulatedContainer::start().await.unwrap();
+    let mesh = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).await.unwrap();
+    marks::mark(&mesh);
+    let port = mesh.local_addr().unwrap().port();
+    let queue = PacketQueue::open(&container.0).unwrap();
+    packet_queue::rule(&container.0).ensure().await.unwrap();
+    container.apply(port, &[CONTAINER]).await;
+
+    // A repeated packet gets no verdict.
+    let accept_first_packet = async {
+        let held = timeout(Duration::from_secs(60), queue.next()).await.expect("the rules hold the packet");
+        container.apply(port, &[]).await;
+        queue.decide(held.id, Some(0));
+    };
+    let (response, ()) = tokio::join!(container.connect(SERVICE, 80, Some(&mesh)), accept_first_packet);
+    assert_eq!(response, "hello");
 }

@@ -17,8 +17,8 @@ use crate::machine::{nft, packet_queue};
 /// Creates or replaces the nftables tables `table` with the rules for the containers at the bridge `interface`. The error
 /// message is intended for users.
 pub async fn apply(table: &str, interface: &str) -> anyhow::Result<()> {
-    nft::apply(&rules_for_strangers(table, interface)).await?;
-    nft::apply(&rules_for_neighbours(table, interface)).await
+    nft::replace_tables(&rules_for_strangers(table, interface)).await?;
+    nft::replace_tables(&rules_for_neighbours(table, interface)).await
 }
 
 /// Lets the mesh's connections from and to containers pass a firewall such as ufw. This needs rules in the firewall's own
@@ -58,9 +58,8 @@ pub async fn remove(table: &str) {
 /// Drops connections that other interfaces forward to the containers, and connections of the containers to the engine's
 /// default bridge. Published ports stay reachable in both directions.
 fn rules_for_strangers(table: &str, interface: &str) -> String {
-    let delete = nft::delete_table("ip", table);
     format!(
-        "{delete}table ip {table} {{\n chain strangers {{ type filter hook forward priority -10; policy accept;\n  \
+        "table ip {table} {{\n chain strangers {{ type filter hook forward priority -10; policy accept;\n  \
          oifname \"{interface}\" ct status dnat accept\n  oifname \"{interface}\" ct state new drop\n  \
          iifname \"{interface}\" ct status dnat accept\n  iifname \"{interface}\" oifname \"docker0\" ct state new drop\n }}\n}}\n"
     )
@@ -69,11 +68,10 @@ fn rules_for_strangers(table: &str, interface: &str) -> String {
 /// Drops all packets that the bridge itself forwards, which are only packets between containers. Packets to the node and,
 /// through the node, to other networks are not affected.
 fn rules_for_neighbours(table: &str, interface: &str) -> String {
-    let delete = nft::delete_table("bridge", table);
     // The usual priority of bridge filters is -200. It must be below 0: a host can pass bridged packets to iptables at
     // priority 0, and these packets skip all later chains.
     format!(
-        "{delete}table bridge {table} {{\n chain neighbours {{ type filter hook forward priority -200; policy accept;\n  \
+        "table bridge {table} {{\n chain neighbours {{ type filter hook forward priority -200; policy accept;\n  \
          meta ibrname \"{interface}\" drop\n }}\n}}\n"
     )
 }
@@ -84,9 +82,7 @@ mod tests {
 
     #[test]
     fn only_traffic_between_containers_is_dropped() {
-        let expected = r#"table bridge t
-delete table bridge t
-table bridge t {
+        let expected = r#"table bridge t {
  chain neighbours { type filter hook forward priority -200; policy accept;
   meta ibrname "sw0" drop
  }
@@ -97,9 +93,7 @@ table bridge t {
 
     #[test]
     fn strangers_reach_only_published_ports() {
-        let expected = r#"table ip t
-delete table ip t
-table ip t {
+        let expected = r#"table ip t {
  chain strangers { type filter hook forward priority -10; policy accept;
   oifname "sw0" ct status dnat accept
   oifname "sw0" ct state new drop

@@ -30,7 +30,7 @@ pub async fn require(setup: &TaskSetup, bridge: &str) -> Result<(), RunError> {
 }
 
 pub async fn apply(bridge: &str) -> anyhow::Result<()> {
-    nft::apply(&rules(bridge)).await
+    nft::replace_tables(&rules(bridge)).await
 }
 
 pub async fn remove(bridge: &str) {
@@ -40,16 +40,15 @@ pub async fn remove(bridge: &str) {
 /// Only the family `bridge` sees the link of a container, but on some kernels, it cannot match the name of the bridge.
 /// Packets are dropped instead of rejected, so that a container that is exempted after its start only has to repeat them.
 fn rules(bridge: &str) -> String {
-    let delete = delete_tables(bridge);
     let table = table(bridge);
     format!(
-        r#"{delete}table bridge {table} {{
-chain exempt {{ type filter hook prerouting priority -290;
+        r#"table bridge {table} {{
+chain exempt {{ type filter hook prerouting priority -290; policy accept;
 iifgroup {EXEMPT_GROUP} ip daddr {{ {IPV4_ADDRESSES} }} meta mark set {EXEMPT_GROUP}
 }}
 }}
 table inet {table} {{
-chain metadata {{ type filter hook forward priority -10;
+chain metadata {{ type filter hook forward priority -10; policy accept;
 iifname != "{bridge}" accept
 meta mark {EXEMPT_GROUP} accept
 ct direction reply accept

@@ -39,9 +39,7 @@ fn processes() -> ProcessRules {
 
 #[test]
 fn container_connections_to_networks_reach_only_the_mesh() {
-    let expected = r#"table inet t
-delete table inet t
-table inet t {
+    let expected = r#"table inet t {
  set networks { type ipv4_addr; flags interval; elements = { 10.0.1.0/24, 10.0.3.0/24 }; }
  chain only_mesh {
   socket transparent 0 reject
@@ -96,7 +94,7 @@ table inet t {
  }
 }
 "#;
-    assert_eq!(replace_container_rules("t", &containers(None)), expected);
+    assert_eq!(define_container_table("t", &containers(None)), expected);
 }
 
 #[test]
@@ -107,7 +105,7 @@ fn containers_of_internal_networks_reach_neither_the_outside_nor_the_node() {
         (&[[172, 18, 0, 2], [172, 18, 0, 3]], "  ip saddr { 172.18.0.2, 172.18.0.3 } accept\n"),
     ];
     for (outside, accepted) in cases {
-        let text = replace_container_rules("t", &containers(Some(outside)));
+        let text = define_container_table("t", &containers(Some(outside)));
         for end in [
             format!("goto only_mesh\n{accepted}  socket transparent 1 accept\n  drop\n }}\n"),
             format!("ip daddr @networks reject\n{accepted}  drop\n }}\n"),
@@ -119,9 +117,7 @@ fn containers_of_internal_networks_reach_neither_the_outside_nor_the_node() {
 
 #[test]
 fn process_connections_to_networks_reach_only_the_mesh() {
-    let expected = r#"table inet t
-delete table inet t
-table inet t {
+    let expected = r#"table inet t {
  set networks { type ipv4_addr; flags interval; elements = { 10.0.1.0/24 }; }
  chain only_mesh {
   socket transparent 0 reject
@@ -151,19 +147,19 @@ table inet t {
  }
 }
 "#;
-    assert_eq!(replace_process_rules("t", &processes()), expected);
+    assert_eq!(define_process_table("t", &processes()), expected);
 }
 
 #[test]
 fn networks_without_ipv4_are_valid() {
     let ipv6 = ContainerRules { networks: ["fd00::/64".parse().unwrap()].into(), ..containers(None) };
-    let text = replace_container_rules("t", &ipv6);
+    let text = define_container_table("t", &ipv6);
     assert!(text.contains(" set networks { type ipv4_addr; flags interval; }\n"), "{text}");
 }
 
 #[test]
 fn subnet_inside_of_another_is_left_out() {
     let networks = ["10.50.0.0/24", "10.50.0.0/23"].map(|subnet| subnet.parse().unwrap()).into();
-    let text = replace_container_rules("t", &ContainerRules { networks, ..containers(None) });
+    let text = define_container_table("t", &ContainerRules { networks, ..containers(None) });
     assert!(text.contains("flags interval; elements = { 10.50.0.0/23 }; }"), "{text}");
 }

@@ -58,13 +58,13 @@ pub async fn restrict(
         port.ifalias = Some(alias);
     }
     let bridge = port.master.clone().unwrap_or_default();
-    nft::apply(&rules(&bridge, &links)).await
+    apply(&bridge, &links).await
 }
 
 /// Creates the rules for the containers at a bridge again, because other programs can delete them.
 pub async fn renew(bridge: &str) -> anyhow::Result<()> {
     let _turn = TURN.lock().await;
-    nft::apply(&rules(bridge, &list().await?)).await
+    apply(bridge, &list().await?).await
 }
 
 pub async fn remove(bridge: &str) {
@@ -87,22 +87,21 @@ fn table(bridge: &str) -> String {
     format!("swarm-sources-{bridge}")
 }
 
-/// Returns a script that only lets IPv4 and ARP pass, with the recorded addresses. The network has no IPv6 addresses.
-fn rules(bridge: &str, links: &[ListedLink]) -> String {
+/// Only lets IPv4 and ARP pass, with the recorded addresses. The network has no IPv6 addresses.
+async fn apply(bridge: &str, links: &[ListedLink]) -> anyhow::Result<()> {
     let table = table(bridge);
     let ports = links.iter().filter(|link| link.master.as_deref() == Some(bridge));
     let ports: Vec<_> = ports.filter_map(|link| Some((link.ifindex, recorded_addresses(link)?))).collect();
-    let delete = nft::delete_table("bridge", &table);
     if ports.is_empty() {
-        return delete;
+        return nft::apply(&nft::delete_table("bridge", &table)).await;
     }
     let indexes = ports.iter().map(|(index, _)| index.to_string()).collect::<Vec<_>>().join(", ");
     let own = ports.iter().map(|(index, (mac, address))| format!("{index} . {mac} . {address}"));
     let own = own.collect::<Vec<_>>().join(", ");
-    format!(
-        "{delete}table bridge {table} {{
+    let definition = format!(
+        "table bridge {table} {{
 set own {{ type iface_index . ether_addr . ipv4_addr; elements = {{ {own} }}; }}
-chain sources {{ type filter hook prerouting priority -300;
+chain sources {{ type filter hook prerouting priority -300; policy accept;
 iif != {{ {indexes} }} accept
 iif . ether saddr . ip saddr @own accept
 iif . ether saddr . arp saddr ip @own accept
@@ -110,7 +109,8 @@ drop
 }}
 }}
 "
-    )
+    );
+    nft::replace_tables(&definition).await
 }
 
 fn recorded_addresses(link: &ListedLink) -> Option<(&str, Ipv4Addr)> {
