@@ -76,6 +76,8 @@ struct StreamState {
     is_moving: bool,
     is_blocked: bool,
     large_writes: u8,
+    /// Only a part of a large write was accepted. Its rest counts as large, too.
+    is_in_large_write: bool,
     has_sent_end: bool,
     has_received_end: bool,
     is_reset: bool,
@@ -182,7 +184,8 @@ impl MuxState {
         }
         let count = bytes.len().min(stream.credit).min(UNSENT_BYTES);
         stream.credit -= count;
-        let is_large = bytes.len() >= LARGE_WRITE_BYTES;
+        let is_large = bytes.len() >= LARGE_WRITE_BYTES || stream.is_in_large_write;
+        stream.is_in_large_write = is_large && count < bytes.len();
         stream.large_writes = if is_large { stream.large_writes.saturating_add(1) } else { 0 };
         lane.send(id, FrameKind::Data, count);
         lane.unsent.extend_from_slice(&bytes[..count]);

@@ -121,6 +121,20 @@ async fn large_transfer_moves_to_the_bulk_lane_and_stays_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn large_writes_that_the_window_splits_want_the_bulk_lane() {
+    let (client, server) = pair();
+    let (mut near, mut far) = streams(&client, &server).await;
+    // After this byte, the credit always ends just before the end of a write.
+    far.send.write_all(&[0]).await.unwrap();
+    let mut part = vec![0; WINDOW_BYTES];
+    for _ in 0..32 {
+        let sent = part.clone();
+        tokio::try_join!(far.send.write_all(&sent), near.recv.read_exact(&mut part)).unwrap();
+    }
+    timeout(WAIT, client.wants_bulk()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn retired_connection_finishes_its_streams_and_then_closes() {
     let (client, server) = pair();
     // This stream crosses the frame with which the server retires the connection.
