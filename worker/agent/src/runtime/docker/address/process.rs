@@ -108,21 +108,20 @@ fn read(path: impl AsRef<Path>) -> String {
 impl ContainerProcess {
     /// Returns `None` until the engine has connected the container to the bridge with the address `gateway`.
     pub fn find(processes: Vec<i32>, gateway: Ipv4Addr) -> Option<Self> {
-        // The first processes in the control group still use the network of the node.
         processes.into_iter().find_map(|pid| {
+            // A process starts in the network of the node, and can leave it at any moment. If its routes were read first,
+            // those of the node could make its new and still empty namespace look connected.
+            let namespace = File::open(format!("/proc/{pid}/ns/net")).ok()?;
+            if namespace.metadata().ok()?.ino() == fs::metadata("/proc/thread-self/ns/net").ok()?.ino() {
+                return None;
+            }
             let routes = kernel_routes(&read(format!("/proc/{pid}/net/route")));
             let has_default = routes.iter().any(|route| route.mask.is_unspecified());
             let has_link =
                 routes.iter().any(|route| route.next_hop.is_unspecified() && route.leads_to(gateway));
-            if !has_default || !has_link {
-                return None;
-            }
-            let namespace = File::open(format!("/proc/{pid}/ns/net")).ok()?;
-            let is_of_node =
-                namespace.metadata().ok()?.ino() == fs::metadata("/proc/self/ns/net").ok()?.ino();
             let has_cluster_routes =
                 routes.iter().any(|route| route.next_hop == gateway && !route.mask.is_unspecified());
-            (!is_of_node).then_some(Self { pid, namespace, has_cluster_routes })
+            (has_default && has_link).then_some(Self { pid, namespace, has_cluster_routes })
         })
     }
 
@@ -170,4 +169,45 @@ fn kernel_routes(routes: &str) -> Vec<KernelRoute> {
         Some(KernelRoute { destination: address(1)?, next_hop: address(2)?, mask: address(7)? })
     };
     routes.lines().filter_map(route).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::process::{Child, Command};
+
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+
+    const CONNECT: &str =
+        "ip link set lo up && ip route add 172.18.0.0/16 dev lo && ip route add default dev lo";
+
+    fn is_found(child: &Child) -> bool {
+        ContainerProcess::find(vec![child.id().cast_signed()], Ipv4Addr::new(172, 18, 0, 1)).is_some()
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn routes_of_the_node_do_not_count_for_a_process_that_leaves_it() {
+        unshare(CloneFlags::CLONE_NEWNET).expect("root can create a network namespace");
+        assert!(Command::new("sh").args(["-c", CONNECT]).status().unwrap().success());
+        for _ in 0..100 {
+            let mut child = Command::new("unshare").args(["--net", "true"]).spawn().unwrap();
+            while child.try_wait().unwrap().is_none() {
+                assert!(!is_found(&child));
+            }
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn process_with_its_own_routes_is_found() {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "sh", "-c", &format!("{CONNECT} && echo && read end")]);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).expect("the routes are added");
+        assert!(is_found(&child));
+        child.wait().unwrap();
+    }
 }
