@@ -68,6 +68,10 @@ impl WrittenData {
         Ok(())
     }
 
+    pub fn has_writer(&self) -> bool {
+        !self.writers.is_empty()
+    }
+
     pub fn check_disks(&self, disks: &[Rows]) -> Result<(), Violation> {
         match self.acknowledged.keys().filter(|row| copies(disks, **row) == 0).count() {
             0 => Ok(()),

@@ -157,11 +157,16 @@ impl ScenarioRun {
         Ok(())
     }
 
-    /// Waits for a working task, also where `check` permits a wait.
+    /// Waits for a working task, also where `check` permits a wait. The first database must also acknowledge a row, so that
+    /// later backups and copies are not empty.
     fn expect(&mut self, role: &str) -> anyhow::Result<()> {
         let deadline = self.machines.now() + QUIET_TIME;
         while self.checks.facts.working(role).next().is_none() {
             ensure!(self.machines.now() < deadline, "no task works");
+            self.wait(MOMENT)?;
+        }
+        while role == "db" && !self.checks.data.has_writer() {
+            ensure!(self.machines.now() < deadline, "no database acknowledges a row");
             self.wait(MOMENT)?;
         }
         Ok(())
