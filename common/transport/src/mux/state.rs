@@ -76,7 +76,7 @@ struct StreamState {
     is_moving: bool,
     is_blocked: bool,
     large_writes: u8,
-    /// Only a part of a large write was accepted. Its rest counts as large, too.
+    /// Only a part of a large write was accepted. Its rest counts as large, so that it does not reset `large_writes`.
     is_in_large_write: bool,
     has_sent_end: bool,
     has_received_end: bool,

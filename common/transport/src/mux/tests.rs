@@ -124,7 +124,7 @@ async fn large_transfer_moves_to_the_bulk_lane_and_stays_in_order() {
 async fn large_writes_that_the_window_splits_want_the_bulk_lane() {
     let (client, server) = pair();
     let (mut near, mut far) = streams(&client, &server).await;
-    // After this byte, the credit always ends just before the end of a write.
+    // This byte shifts the window, so that it splits each later write and leaves a small rest.
     far.send.write_all(&[0]).await.unwrap();
     let mut part = vec![0; WINDOW_BYTES];
     for _ in 0..32 {

@@ -15,8 +15,9 @@ pub fn delete_table(family: &str, table: &str) -> String {
 /// Creates the tables that `definitions` describes, or replaces their rules and the elements of their sets. Each table and
 /// set must begin a line, and each chain with a hook must state its policy.
 ///
-/// Existing chains stay, because the kernel drops all packets in `packet_queue` whenever a chain with a hook is deleted.
-/// Their connections then wait for a second. Timeouts stay too, so a changed timeout needs a new name.
+/// It empties the tables, and only deletes them if that fails: the kernel drops all packets in `packet_queue` whenever a chain
+/// with a hook is deleted, and their connections then wait for a second. Emptying keeps `ct timeout` objects, so a changed
+/// one needs a new name.
 pub async fn replace_tables(definitions: &str) -> anyhow::Result<()> {
     let (mut flushes, mut deletions, mut table) = (String::new(), String::new(), String::new());
     for line in definitions.lines() {
@@ -30,7 +31,7 @@ pub async fn replace_tables(definitions: &str) -> anyhow::Result<()> {
             _ => {}
         }
     }
-    // This fails if a table or a set is new, or if a chain has another hook. nftables 0.9.8 can then crash.
+    // This fails if a table or a set is new, or if a chain has another hook or priority. nftables 0.9.8 can then crash.
     if apply(&(flushes + definitions)).await.is_ok() {
         return Ok(());
     }

@@ -2,7 +2,7 @@
 //! and block connections that a task must not open.
 //!
 //! Pure. Converts the desired rules to scripts for `nft`. The rules for containers and for processes are in two tables
-//! of this node, whose rules are always replaced together. Rules of other programs are not changed here. The
+//! of this node. A change replaces all rules of its table. Rules of other programs are not changed here. The
 //! rules only affect connections from tasks of this node.
 //!
 //! The rules stay in place while the daemon is not running, because the tasks continue to run. Another program can then

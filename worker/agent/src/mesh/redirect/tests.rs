@@ -162,7 +162,7 @@ async fn held_packet_survives_a_change_of_the_rules() {
     packet_queue::rule(&container.0).ensure().await.unwrap();
     container.apply(port, &[CONTAINER]).await;
 
-    // A repeated packet gets no verdict.
+    // A repeated packet gets no verdict, so the connection only succeeds if its first packet survives the change.
     let accept_first_packet = async {
         let held = timeout(Duration::from_secs(60), queue.next()).await.expect("the rules hold the packet");
         container.apply(port, &[]).await;
