@@ -58,12 +58,14 @@ pub enum StreamKind {
     WayBack = 31,
 }
 
-/// Selects one of the two connections to a peer. Bulk transfers have a separate connection, so that they never delay a
-/// heartbeat.
+/// Selects one of the connections to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     Control,
+    /// For large transfers, so that they never delay a heartbeat.
     Bulk,
+    /// For the connections of tasks. Unlike the other lanes, it outlasts an interruption, because nobody repeats its streams.
+    Mesh,
 }
 
 impl StreamKind {
@@ -100,9 +102,9 @@ impl StreamKind {
     /// Returns the connection on which streams of this kind are opened.
     pub fn lane(self) -> Lane {
         match self {
+            StreamKind::Mesh => Lane::Mesh,
             StreamKind::RaftSnapshot
             | StreamKind::Logs
-            | StreamKind::Mesh
             | StreamKind::Engine
             | StreamKind::VolumeBackup
             | StreamKind::VolumeTransfer

@@ -27,6 +27,7 @@ pub mod traffic_tls;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -36,6 +37,9 @@ use tokio::sync::mpsc;
 
 pub use kind::{Lane, StreamKind};
 pub use model::peer::Peer;
+
+/// How long a node can be silent before the connections of tasks with it fail, both over TCP and over QUIC.
+const MESH_SILENCE_MAX: Duration = Duration::from_secs(120);
 
 /// Opens a stream to another node over the network, or to the manager in this process through memory.
 pub type StreamOpener = Arc<
@@ -132,7 +136,7 @@ pub trait Transport: Send + Sync + 'static {
     fn datagram(&self, peer: Peer, payload: Bytes);
 
     /// Returns the round-trip time to a peer, or `None` without a connection.
-    fn round_trip(&self, node: NodeId) -> Option<std::time::Duration>;
+    fn round_trip(&self, node: NodeId) -> Option<Duration>;
 
     /// Replaces the set of rejected nodes. Closes existing connections to them.
     fn deny(&self, nodes: std::collections::BTreeSet<NodeId>);

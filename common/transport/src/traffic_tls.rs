@@ -37,7 +37,7 @@ const READ_BYTES: usize = 64 << 10;
 /// Idle time in seconds after which the kernel checks that the peer still exists, and interval of these checks.
 const KEEPALIVE_SECONDS: u32 = 10;
 /// Time in milliseconds after which a connection fails if the peer acknowledges nothing.
-const SILENCE_MS_MAX: u32 = 120_000;
+const SILENCE_MS_MAX: u32 = crate::MESH_SILENCE_MAX.as_millis() as u32;
 /// Maximum size of the data in one packet. With the headers of IPv6 and TCP, such packets fit into the smallest MTU that VPNs
 /// use, 1,280 bytes. The kernel cannot find a smaller MTU itself if a router drops its ICMP messages.
 const SEGMENT_BYTES_MAX: u32 = 1_220;

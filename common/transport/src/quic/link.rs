@@ -20,13 +20,17 @@ use crate::{Lane, PeerIdentity, StreamKind, TransportStream};
 /// How long before the expiry of a peer's certificate both nodes authenticate again, so that their connections stay
 /// open.
 const PROOF_LEAD: Duration = Duration::from_secs(120);
-/// Maximum number of streams that a peer can have open on a connection for bulk transfers. Each connection through
-/// the routing mesh uses one stream.
+/// Maximum number of streams that a peer can have open on a connection other than `Lane::Control`. Each connection
+/// through the routing mesh uses one stream.
 const STREAMS_PER_BULK_CONNECTION_MAX: u32 = 32_768;
 /// How long a node waits to open a stream while the peer allows no further streams.
 const STREAM_OPEN_WAIT: Duration = Duration::from_secs(1);
 /// Interval at which `responds` checks for a response.
 const RESPONSE_CHECK_PERIOD: Duration = Duration::from_millis(2);
+
+/// Number of periodic checks without a packet after which a connection of `Lane::Mesh` without streams is closed. QUIC's
+/// own idle time is too long there: a new stream would assume that the peer is still reachable.
+const MESH_IDLE_TICKS: u32 = 10;
 
 /// First byte of a datagram with a payload.
 const PAYLOAD: u8 = 1;
@@ -43,7 +47,6 @@ const BROKEN_OFF: quinn::VarInt = quinn::VarInt::from_u32(1);
 pub(super) struct PeerLink {
     pub connection: quinn::Connection,
     pub peer: PeerIdentity,
-    /// Whether the connection is for control messages or for bulk transfers.
     pub lane: Lane,
     /// Set if this node has opened the connection.
     pub dialled: bool,
@@ -131,6 +134,10 @@ pub(super) enum LinkHealth {
     NeedsProbe,
     /// The peer does not respond, so the connection must be closed.
     Unresponsive,
+    /// The peer does not respond, but streams of tasks wait for its return. New streams must use another connection.
+    Interrupted,
+    /// The connection is no longer needed.
+    Idle,
 }
 
 impl PeerLink {
@@ -282,7 +289,7 @@ impl PeerLink {
         kind: StreamKind,
     ) -> TransportStream {
         let open = self.streams.fetch_add(1, Ordering::Relaxed) + 1;
-        if self.lane == Lane::Bulk {
+        if self.lane != Lane::Control {
             self.raise_stream_limit(open);
         }
         Arc::new(StreamGuard(Some(self.clone()))).stream(send, recv, kind)
@@ -374,11 +381,15 @@ impl PeerLink {
         let mut marks = self.activity.lock().expect("no holder panics");
         let is_quiet = received == std::mem::replace(&mut marks.at_tick, received);
         marks.quiet_ticks = if is_quiet { marks.quiet_ticks + 1 } else { 0 };
+        // After this node was suspended, for example in standby, packets from the peer may still be waiting to be
+        // read. The peer therefore only counts as unresponsive after two checks without a new packet.
+        let is_unresponsive = is_silent && marks.quiet_ticks > 1;
+        let is_mesh = self.lane == Lane::Mesh;
         match () {
-            // After this node was suspended, for example in standby, packets from the peer may still be waiting to be
-            // read. The peer therefore only counts as unresponsive after two checks without a new packet.
-            () if is_silent && marks.quiet_ticks > 1 => LinkHealth::Unresponsive,
+            () if is_unresponsive && is_mesh && self.has_streams() => LinkHealth::Interrupted,
+            () if is_unresponsive => LinkHealth::Unresponsive,
             () if is_quiet && self.has_streams() => LinkHealth::NeedsProbe,
+            () if is_mesh && marks.quiet_ticks >= MESH_IDLE_TICKS => LinkHealth::Idle,
             () => LinkHealth::Responsive,
         }
     }
@@ -400,7 +411,7 @@ impl PeerLink {
     /// thousands per second, and reading the packet count costs as much as the write. A missing response is then
     /// noticed a few milliseconds later, which does not matter.
     fn note_written(&self) {
-        if self.lane == Lane::Bulk {
+        if self.lane != Lane::Control {
             let now = self.clock.monotonic().since(self.since).as_millis() as u64;
             let last = self.written_ms.load(Ordering::Relaxed);
             if last != 0 && now < last + BULK_NOTE_PAUSE.as_millis() as u64 {

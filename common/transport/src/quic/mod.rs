@@ -1,5 +1,4 @@
-//! Transport over QUIC. Each node uses one UDP port, and has up to two connections to each peer: one for control
-//! messages and one for bulk transfers.
+//! Transport over QUIC. Each node uses one UDP port, and has one connection to a peer for each `Lane` in use.
 //!
 //! - `tls`: certificate checks and connection limits. `close`: reasons why connections are closed. `socket`: the UDP
 //!   socket, with simulated faults.
@@ -10,7 +9,7 @@
 //!
 //! Nothing is sent on an unused connection, so it closes after `idle_time_max`. While a stream is open but nothing is
 //! received, a probe is sent every one or two seconds. A connection with an open stream therefore stays open while the
-//! peer is alive, and closes soon after the peer fails.
+//! peer is alive, and closes soon after the peer fails. Only the streams of tasks wait for `MESH_SILENCE_MAX`.
 
 mod accept;
 mod admission;
@@ -80,8 +79,7 @@ pub struct QuicSettings {
     pub connect_wait: Duration,
     /// How long a suspected peer can be silent before new streams to it use another connection.
     pub suspect_silence: Duration,
-    /// Time after which an unused connection is closed. If the two nodes have different values, the lower value
-    /// applies.
+    /// Time after which an unused connection is closed. The value of the node that has opened it applies.
     pub idle_time_max: Duration,
 }
 

@@ -29,8 +29,8 @@ const PROOF_RETRY: Duration = Duration::from_secs(2);
 const PROOFS_MAX: usize = 32;
 /// Maximum number of datagrams that can wait for a connection to one peer. The oldest datagram is dropped first.
 const DATAGRAMS_WAITING_MAX: usize = 16;
-/// Maximum number of connections to one peer for control messages, and separately for bulk transfers. Normally, there
-/// is one. More exist only for a short time, for example while a new connection replaces an old one.
+/// Maximum number of connections to one peer for each `Lane`. Normally, there is one. More exist only for a short time,
+/// for example while a new connection replaces an old one.
 const CONNECTIONS_PER_PEER_MAX: usize = 4;
 
 /// If two nodes connect to each other within this time, both connections count as opened at the same moment. Both nodes
@@ -313,6 +313,11 @@ impl Peers {
                     LinkHealth::Responsive => {}
                     LinkHealth::NeedsProbe => link.send_probe(),
                     LinkHealth::Unresponsive => link.close(CloseReason::Unresponsive),
+                    LinkHealth::Interrupted => {
+                        link.set_aside();
+                        link.send_probe();
+                    }
+                    LinkHealth::Idle => link.close(CloseReason::Idle),
                 }
             }
         }
@@ -330,7 +335,7 @@ impl Peers {
 
     /// Returns all connections to a peer.
     pub fn links_to(&self, node: NodeId) -> impl Iterator<Item = &Arc<PeerLink>> {
-        [Lane::Control, Lane::Bulk]
+        [Lane::Control, Lane::Bulk, Lane::Mesh]
             .into_iter()
             .filter_map(move |lane| self.slots.get(&(node, lane)))
             .flat_map(|slot| slot.links.iter())

@@ -24,9 +24,9 @@ use rustls::{DistinguishedName, RootCertStore};
 
 use super::close::{CloseReason, wrong_node};
 use super::proof::KnownKeyLookup;
-use crate::Lane;
 use crate::chain::{ClientChainVerifier, ServerChainVerifier, checks_signatures};
 use crate::crypto::{provider, root_store};
+use crate::{Lane, MESH_SILENCE_MAX};
 
 /// Flow control window of one connection. It is much larger than `STREAM_WINDOW_BYTES`, so that mesh connections
 /// whose clients have stopped reading do not block other streams.
@@ -45,6 +45,8 @@ const JOIN_WINDOW_BYTES: u32 = 128 << 10;
 const CONTROL: &[u8] = b"swarm-node/1";
 /// ALPN protocol of connections for bulk transfers.
 const BULK: &[u8] = b"swarm-bulk/1";
+/// ALPN protocol of connections for the streams of tasks.
+const MESH: &[u8] = b"swarm-mesh/1";
 /// ALPN protocol of connections without a client certificate, for joining the cluster.
 const JOIN: &[u8] = b"swarm-join/1";
 /// ALPN protocol of short connections in which two nodes authenticate again.
@@ -88,6 +90,7 @@ pub(super) struct TlsConfigs {
     pub server: quinn::ServerConfig,
     control: quinn::ClientConfig,
     bulk: quinn::ClientConfig,
+    mesh: quinn::ClientConfig,
     proof: quinn::ClientConfig,
     /// Accepts a peer only if a trusted root has issued its certificate and it has not expired. `server` also accepts
     /// other peers if their key is known.
@@ -135,10 +138,10 @@ impl TlsConfigs {
             member_client(identity, protocol, clock.clone(), idle, key_lookup.clone()).map_err(failed)
         };
         Ok(Self {
-            server: server(identity, clock.clone(), idle, strict.clone(), key_lookup.clone())
-                .map_err(failed)?,
+            server: server(identity, clock.clone(), strict.clone(), key_lookup.clone()).map_err(failed)?,
             control: client(CONTROL, idle)?,
             bulk: client(BULK, idle.min(BULK_IDLE_TIME_MAX))?,
+            mesh: client(MESH, MESH_SILENCE_MAX)?,
             proof: client(PROOF, idle)?,
             strict,
         })
@@ -162,6 +165,7 @@ impl TlsConfigs {
         match lane {
             Lane::Control => self.control.clone(),
             Lane::Bulk => self.bulk.clone(),
+            Lane::Mesh => self.mesh.clone(),
         }
     }
 }
@@ -177,6 +181,7 @@ pub(super) fn protocol(connection: &quinn::Connection) -> Option<ConnectionPurpo
     match data.protocol.as_deref() {
         Some(CONTROL) => Some(ConnectionPurpose::Member(Lane::Control)),
         Some(BULK) => Some(ConnectionPurpose::Member(Lane::Bulk)),
+        Some(MESH) => Some(ConnectionPurpose::Member(Lane::Mesh)),
         Some(JOIN) => Some(ConnectionPurpose::Join),
         Some(PROOF) => Some(ConnectionPurpose::Proof),
         _ => None,
@@ -226,7 +231,6 @@ pub(super) const MANAGER_NAME: &str = MANAGER_UNIT;
 fn server(
     identity: &NodeIdentity,
     clock: Arc<dyn Clock>,
-    idle: Duration,
     strict: ClientChainVerifier,
     key_lookup: SharedKeyLookup,
 ) -> anyhow::Result<quinn::ServerConfig> {
@@ -235,14 +239,14 @@ fn server(
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(identity.chain().to_vec(), identity.key().to_tls())?;
-    tls.alpn_protocols = vec![CONTROL.to_vec(), BULK.to_vec(), JOIN.to_vec(), PROOF.to_vec()];
+    tls.alpn_protocols = [CONTROL, BULK, MESH, JOIN, PROOF].map(<[u8]>::to_vec).into();
     tls.send_tls13_tickets = 0;
     tls.session_storage = Arc::new(NoServerSessionStorage {});
     let crypto = QuicServerConfig::try_from(tls)?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
     // The client is unknown until the handshake is complete, so every connection starts with the limits of a client
-    // without a certificate.
-    let mut limits = limits(idle)?;
+    // without a certificate. The client selects a shorter idle time for all purposes but `Lane::Mesh`.
+    let mut limits = limits(MESH_SILENCE_MAX)?;
     limits.max_concurrent_bidi_streams(JOIN_STREAMS_MAX.into());
     limits.max_concurrent_uni_streams(VarInt::from_u32(0));
     limits.receive_window(JOIN_WINDOW_BYTES.into());

@@ -4,6 +4,7 @@
 mod admission;
 mod garbage;
 mod joining;
+mod mesh;
 mod proofs;
 mod recovery;
 mod slow;
@@ -271,7 +272,7 @@ async fn streams_use_the_connection_of_their_lane() {
     for kind in StreamKind::ALL.into_iter().filter(|kind| *kind != StreamKind::Join) {
         ask(&a.transport, b.peer, kind).await.unwrap();
     }
-    assert_eq!(a.transport.shared.endpoint.open_connections(), 2);
+    assert_eq!(a.transport.shared.endpoint.open_connections(), 3);
     assert_eq!(a.connections(&b), 1);
     a.stop().await;
     b.stop().await;
@@ -384,7 +385,7 @@ async fn bulk_transfer_does_not_delay_control_messages() {
 
 /// Each connection to a published port uses a stream, and these streams stay open for a long time.
 #[tokio::test]
-async fn bulk_has_room_for_thousands_of_streams_at_once() {
+async fn mesh_has_room_for_thousands_of_streams_at_once() {
     let (_root, a, b) = two_managers();
     let mut open = Vec::new();
     for number in 0..3 * model::limits::STREAMS_PER_CONNECTION_MAX {

@@ -3,14 +3,14 @@
 use super::*;
 
 /// A node with its own tokio runtime. It can be killed without notifying its peers.
-struct KillableNode {
+pub(super) struct KillableNode {
     node: Option<EchoNode>,
     runtime: Option<tokio::runtime::Runtime>,
 }
 
 impl KillableNode {
     /// Starts the node. Waits until the address is free, because a node that was just killed may still use it.
-    async fn start(listen: SocketAddr, identity: NodeIdentity) -> Self {
+    pub async fn start(listen: SocketAddr, identity: NodeIdentity) -> Self {
         let start = async {
             loop {
                 match UdpSocket::bind(listen) {
@@ -29,11 +29,11 @@ impl KillableNode {
         Self { node: Some(node), runtime: Some(runtime) }
     }
 
-    fn node(&self) -> &EchoNode {
+    pub fn node(&self) -> &EchoNode {
         self.node.as_ref().unwrap()
     }
 
-    fn kill(&mut self) {
+    pub fn kill(&mut self) {
         if let (Some(node), Some(runtime)) = (self.node.take(), self.runtime.take()) {
             node.transport.faults().cut_all(true);
             runtime.shutdown_background();
