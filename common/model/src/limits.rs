@@ -151,8 +151,8 @@ pub const RENEW_RETRY_MAX: Duration = Duration::from_secs(10);
 pub const STREAM_ARRIVALS_MAX: usize = 256;
 /// Maximum number of received datagrams that can wait until the daemon processes them. Further datagrams are dropped.
 pub const DATAGRAM_ARRIVALS_MAX: usize = 1024;
-/// Maximum number of streams that a peer can have open on one connection. A connection for bulk transfers starts
-/// with this limit, and the limit increases up to `STREAMS_PER_BULK_CONNECTION_MAX`.
+/// Maximum number of streams that a peer can have open on one connection. The limit of connections for bulk transfers
+/// and for tasks increases with their use.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
 /// Flow control window of one stream: bytes that a peer can send before this node has read them.
 pub const STREAM_WINDOW_BYTES: u32 = 2 << 20;

@@ -22,7 +22,7 @@ use crate::{Lane, PeerIdentity, StreamKind, TransportStream};
 const PROOF_LEAD: Duration = Duration::from_secs(120);
 /// Maximum number of streams that a peer can have open on a connection other than `Lane::Control`. Each connection
 /// through the routing mesh uses one stream.
-const STREAMS_PER_BULK_CONNECTION_MAX: u32 = 32_768;
+const RAISED_STREAMS_MAX: u32 = 32_768;
 /// How long a node waits to open a stream while the peer allows no further streams.
 const STREAM_OPEN_WAIT: Duration = Duration::from_secs(1);
 /// Interval at which `responds` checks for a response.
@@ -37,9 +37,9 @@ const PAYLOAD: u8 = 1;
 /// First byte of a probe, a datagram without a payload. It only triggers an acknowledgement, which QUIC sends
 /// automatically.
 const PROBE: u8 = 2;
-/// Minimum time between two writes on a bulk connection that are recorded in `LinkActivity`. Recording each write would
-/// cost too much processor time. The value is much lower than the time after which a peer counts as unresponsive.
-const BULK_NOTE_PAUSE: Duration = Duration::from_millis(20);
+/// Minimum time between two writes that are recorded in `LinkActivity`, except on `Lane::Control`. Recording each write
+/// would cost too much processor time. The value is much lower than the time after which a peer counts as unresponsive.
+const WRITE_NOTE_PAUSE: Duration = Duration::from_millis(20);
 /// Error code with which a node resets a stream that is dropped before its sending side was shut down.
 const BROKEN_OFF: quinn::VarInt = quinn::VarInt::from_u32(1);
 
@@ -69,7 +69,7 @@ pub(super) struct PeerLink {
     /// Number of received packets, plus one, at the time when the peer was found to be unresponsive. Any further packet
     /// proves that the peer responds again. 0 if the peer has always responded.
     silent_at: AtomicU64,
-    /// On a bulk connection: time of the last write that was recorded in `activity`, in milliseconds after `since`.
+    /// Except on `Lane::Control`: time of the last write that was recorded in `activity`, in milliseconds after `since`.
     written_ms: AtomicU64,
     activity: Mutex<LinkActivity>,
 }
@@ -134,7 +134,7 @@ pub(super) enum LinkHealth {
     NeedsProbe,
     /// The peer does not respond, so the connection must be closed.
     Unresponsive,
-    /// The peer does not respond, but streams of tasks wait for its return. New streams must use another connection.
+    /// The peer does not respond, but the streams of tasks wait for its return. New streams must use another connection.
     Interrupted,
     /// The connection is no longer needed.
     Idle,
@@ -191,9 +191,9 @@ impl PeerLink {
 
     /// Stops using this connection for new streams, because the peer does not respond. The peer may only be busy
     /// temporarily, so open streams remain. If the peer stays unresponsive, `check` reports it. Without open streams,
-    /// the connection is closed immediately.
+    /// the connection is closed immediately, unless it may still have to deliver the last bytes of a task's stream.
     pub fn set_aside(&self) {
-        if self.has_streams() {
+        if self.has_streams() || self.lane == Lane::Mesh {
             self.silent_at.store(self.received() + 1, Ordering::Relaxed);
         } else {
             self.close(CloseReason::Unresponsive);
@@ -299,10 +299,10 @@ impl PeerLink {
     /// because QUIC allocates memory for each permitted stream.
     fn raise_stream_limit(&self, open: usize) {
         let allowed = self.allowed.load(Ordering::Relaxed);
-        if open < allowed as usize / 2 || allowed >= STREAMS_PER_BULK_CONNECTION_MAX {
+        if open < allowed as usize / 2 || allowed >= RAISED_STREAMS_MAX {
             return;
         }
-        let more = (allowed * 2).min(STREAMS_PER_BULK_CONNECTION_MAX);
+        let more = (allowed * 2).min(RAISED_STREAMS_MAX);
         if self.allowed.compare_exchange(allowed, more, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             self.connection.set_max_concurrent_bi_streams(more.into());
         }
@@ -386,10 +386,10 @@ impl PeerLink {
         let is_unresponsive = is_silent && marks.quiet_ticks > 1;
         let is_mesh = self.lane == Lane::Mesh;
         match () {
-            () if is_unresponsive && is_mesh && self.has_streams() => LinkHealth::Interrupted,
+            () if is_mesh && !self.has_streams() && marks.quiet_ticks >= MESH_IDLE_TICKS => LinkHealth::Idle,
+            () if is_mesh && is_unresponsive => LinkHealth::Interrupted,
             () if is_unresponsive => LinkHealth::Unresponsive,
             () if is_quiet && self.has_streams() => LinkHealth::NeedsProbe,
-            () if is_mesh && marks.quiet_ticks >= MESH_IDLE_TICKS => LinkHealth::Idle,
             () => LinkHealth::Responsive,
         }
     }
@@ -407,14 +407,14 @@ impl PeerLink {
         now.since(*marks.unused.get_or_insert(now))
     }
 
-    /// Records a write to a stream with `note_sent`. On bulk connections, most writes are not recorded: there can be
+    /// Records a write to a stream with `note_sent`. Only `Lane::Control` records each write: the others can have
     /// thousands per second, and reading the packet count costs as much as the write. A missing response is then
     /// noticed a few milliseconds later, which does not matter.
     fn note_written(&self) {
         if self.lane != Lane::Control {
             let now = self.clock.monotonic().since(self.since).as_millis() as u64;
             let last = self.written_ms.load(Ordering::Relaxed);
-            if last != 0 && now < last + BULK_NOTE_PAUSE.as_millis() as u64 {
+            if last != 0 && now < last + WRITE_NOTE_PAUSE.as_millis() as u64 {
                 return;
             }
             self.written_ms.store(now, Ordering::Relaxed);

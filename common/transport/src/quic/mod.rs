@@ -7,9 +7,9 @@
 //! - `proof`: verifies the identity of peers, and repeats this so that connections outlive their certificates.
 //! - `join`: requests of a node that has no certificate yet.
 //!
-//! Nothing is sent on an unused connection, so it closes after `idle_time_max`. While a stream is open but nothing is
-//! received, a probe is sent every one or two seconds. A connection with an open stream therefore stays open while the
-//! peer is alive, and closes soon after the peer fails. Only the streams of tasks wait for `MESH_SILENCE_MAX`.
+//! Nothing is sent on an unused connection, so it closes after `idle_time_max` at the latest. While a stream is open but
+//! nothing is received, a probe is sent every one or two seconds. A connection with an open stream therefore stays open
+//! while the peer is alive, and closes soon after the peer fails. Only the streams of tasks wait for `MESH_SILENCE_MAX`.
 
 mod accept;
 mod admission;
@@ -79,7 +79,8 @@ pub struct QuicSettings {
     pub connect_wait: Duration,
     /// How long a suspected peer can be silent before new streams to it use another connection.
     pub suspect_silence: Duration,
-    /// Time after which an unused connection is closed. The value of the node that has opened it applies.
+    /// Time after which an unused connection is closed, except on `Lane::Mesh`. The value of the node that has opened it
+    /// applies.
     pub idle_time_max: Duration,
 }
 

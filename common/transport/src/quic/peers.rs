@@ -29,8 +29,8 @@ const PROOF_RETRY: Duration = Duration::from_secs(2);
 const PROOFS_MAX: usize = 32;
 /// Maximum number of datagrams that can wait for a connection to one peer. The oldest datagram is dropped first.
 const DATAGRAMS_WAITING_MAX: usize = 16;
-/// Maximum number of connections to one peer for each `Lane`. Normally, there is one. More exist only for a short time,
-/// for example while a new connection replaces an old one.
+/// Maximum number of connections to one peer for each `Lane`. Normally, there is one. More exist while an old connection,
+/// which a new one has replaced, still has streams.
 const CONNECTIONS_PER_PEER_MAX: usize = 4;
 
 /// If two nodes connect to each other within this time, both connections count as opened at the same moment. Both nodes
@@ -47,6 +47,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(300);
 /// How long a failure is kept for the next attempt, if its reason arrived after its callers had stopped waiting.
 const LATE_ERROR_KEPT: Duration = Duration::from_secs(60);
 /// Time without a response after which a connection is closed, even if nothing has reported the peer as unresponsive.
+/// A connection of `Lane::Mesh` then only takes no new streams.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The connections to all peers.
@@ -176,7 +177,7 @@ impl Peers {
         slot.links.retain(|old| old.is_open());
         for old in slot.links.iter().filter(|old| link.since.since(old.since) > SIMULTANEOUS) {
             // Check whether the old connection still works, because the peer may have been restarted. A restarted peer
-            // responds to the probe with a reset or not at all, and the old connection is then closed.
+            // responds to the probe with a reset or not at all, and the old connection is then given up.
             old.send_probe();
         }
         if slot.links.len() >= CONNECTIONS_PER_PEER_MAX {
@@ -212,7 +213,9 @@ impl Peers {
         slot.dialling = false;
         let Err(error) = result else { return };
         if slot.preferred().is_some() {
-            return; // the peer has connected to this node in the meantime
+            // In the meantime, the peer has connected to this node, or has responded on an interrupted connection.
+            slot.state.send_replace(DialState::Connected);
+            return;
         }
         let mut backoff =
             slot.failure.as_ref().map_or(Backoff::new(PAUSE_MIN, PAUSE_MAX), |last| last.backoff);
@@ -303,7 +306,8 @@ impl Peers {
                 }
                 match link.proof_status(now, wall) {
                     ProofStatus::Valid => {}
-                    ProofStatus::NeedsRenewal if link.is_open() => {
+                    // The peer of an interrupted connection may have another address by now.
+                    ProofStatus::NeedsRenewal if link.is_usable() => {
                         unproved.insert(link.peer.node, link.addr());
                     }
                     ProofStatus::NeedsRenewal => {}

@@ -22,8 +22,14 @@ async fn only_streams_of_tasks_outlast_an_interruption() {
     sleep(idle_time_max).await;
     assert!(a.transport.open(b.peer, StreamKind::Mesh).await.is_err(), "a new stream must not wait");
 
-    b.transport.faults().cut_all(false);
-    timeout(PATIENCE, echo_check(&mut of_task, b"after")).await.unwrap().unwrap();
+    // As behind NAT, the old connection returns while the attempt to open a new one fails.
+    let unreachable = Peer { addr: "127.0.0.1:9".parse().unwrap(), ..b.peer };
+    let heal = async {
+        b.transport.faults().cut_all(false);
+        timeout(PATIENCE, echo_check(&mut of_task, b"after")).await.unwrap().unwrap();
+    };
+    let (opened, ()) = tokio::join!(timeout(PATIENCE, a.transport.open(unreachable, StreamKind::Mesh)), heal);
+    assert!(opened.is_ok(), "the caller must learn that the attempt has ended");
     a.stop().await;
     b.stop().await;
 }
