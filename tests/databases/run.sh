@@ -54,18 +54,19 @@ asynchronous() {
 
 leader() { swarm node ls | sed -n 's/.* n\([0-9]\) .*Leader.*/\1/p' | grep .; }
 
-# Patroni only hands the role to the synchronous standby, so the leader of the managers moves instead.
+has_all_managers() { [ "$(swarm node ls | grep -cE 'Leader|Reachable')" = "$NODES" ]; }
+
+# Patroni only hands the role to the synchronous standby, so the leader of the managers moves instead. Restarts cannot
+# move it to every node, because a leader that stops prefers the same successor each time.
 lead_from_primary() {
-  local primary
-  primary=$(node_with primary)
-  until [ "$(leader)" = "$primary" ]; do
-    select_target "$(leader)"
-    echo "n$TARGET leads, but n$primary has the primary: restarting the daemon of n$TARGET" >&2
-    end_process "$TARGET" TERM 'swarm daemon'
-    sleep 3
-    start_daemon "$TARGET"
-    wait_for is_complete
-  done
+  local node
+  select_target "$(node_with primary)"
+  [ "$(leader)" != "$TARGET" ] || return 0
+  for node in $(other_nodes); do ADMIN=$TARGET wait_for swarm node demote "n$node"; done
+  for node in $(other_nodes); do ADMIN=$TARGET wait_for swarm node promote "n$node"; done
+  wait_for has_all_managers
+  wait_for is_complete
+  [ "$(leader)" = "$TARGET" ]
 }
 
 failover_time() {
