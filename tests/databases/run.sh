@@ -283,7 +283,16 @@ steps=("$@")
   power_failure_of_all_machines full_disk_of_primary random_faults asynchronous pgbench
   redis_with_sentinel changed_secrets fourth_member retire_a_node release_too_early restore
   restore_without_a_member lose_two)
-trap '((BASH_SUBSHELL)) || { echo "FAILED: $BASH_COMMAND in ${FUNCNAME[*]}"; swarm service ps --no-trunc shop_db; swarm doctor; }' ERR
+
+# The logs are removed together with the machines.
+print_state() {
+  tail -n 40 "$ROOT"/*/daemon.log || true
+  pgrep --list-full --full '^swarm daemon' || true
+  swarm service ps --no-trunc shop_db
+  swarm doctor
+}
+
+trap '((BASH_SUBSHELL)) || { echo "FAILED: $BASH_COMMAND in ${FUNCNAME[*]}"; print_state; }' ERR
 [ -n "${KEEP:-}" ] || trap remove_machines EXIT
 [ -d "$ROOT" ] || create_machines
 cd "$ROOT/shop"
