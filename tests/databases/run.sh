@@ -54,16 +54,25 @@ asynchronous() {
 
 leader() { swarm node ls | sed -n 's/.* n\([0-9]\) .*Leader.*/\1/p' | grep .; }
 
+demote_others() {
+  local node
+  for node in $(other_nodes); do ADMIN=$TARGET swarm node demote "n$node"; done
+}
+
+promote_others() {
+  local node
+  for node in $(other_nodes); do ADMIN=$TARGET wait_for swarm node promote "n$node"; done
+}
+
 has_all_managers() { [ "$(swarm node ls | grep -cE 'Leader|Reachable')" = "$NODES" ]; }
 
 # Patroni only hands the role to the synchronous standby, so the leader of the managers moves instead. Restarts cannot
 # move it to every node, because a leader that stops prefers the same successor each time.
 lead_from_primary() {
-  local node
   select_target "$(node_with primary)"
   [ "$(leader)" != "$TARGET" ] || return 0
-  for node in $(other_nodes); do ADMIN=$TARGET wait_for swarm node demote "n$node"; done
-  for node in $(other_nodes); do ADMIN=$TARGET wait_for swarm node promote "n$node"; done
+  demote_others
+  promote_others
   wait_for has_all_managers
   wait_for is_complete
   [ "$(leader)" = "$TARGET" ]
@@ -85,16 +94,15 @@ failover_time_of_plain_patroni() {
 
 # The writers must follow the role although no manager reports it.
 without_managers() {
-  local node
   select_target "$(node_with primary)"
-  for node in $(other_nodes); do ADMIN=$TARGET swarm node demote "n$node"; done
+  demote_others
   sleep 5
   local began=$EPOCHREALTIME
   power_off "$TARGET"
   wait_for has_new_row "$began"
   echo "pause $(longest_pause "$began") s"
   power_on "$TARGET"
-  for node in $(other_nodes); do ADMIN=$TARGET wait_for swarm node promote "n$node"; done
+  promote_others
   wait_for is_complete
   [ "$(count_lost_rows)" = 0 ]
 }
